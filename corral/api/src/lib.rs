@@ -48,7 +48,6 @@ pub use output::fields::domain_path;
 #[doc(hidden)]
 pub use parameters::byte_range::fuzz_byte_range;
 pub use parameters::byte_range::parse_range;
-pub use parameters::host_name::check_host_name;
 #[doc(hidden)]
 pub use parameters::image_catalog::fuzz_image_catalog;
 pub use parameters::public_key::{KeyError, PublicKey, fingerprint};

@@ -14,6 +14,7 @@ use crate::fencing::Epoch;
 use crate::id::{AccountId, JobId, VmId, VolumeId, ZoneId};
 use crate::record::Versioned;
 use crate::resource::{Directory, NoStatus, Resource, plain_resource};
+use crate::restart::Restart;
 use crate::target::{JobCommand, Target};
 use crate::topology::Area;
 use crate::vm::{Vm, VmAllocation};
@@ -40,6 +41,12 @@ pub struct Job {
     /// For a job that deploys or starts a VM, the pod and the cluster that the user chose.
     #[serde(default, skip_serializing_if = "Area::is_whole_zone")]
     pub area: Area,
+    /// For [`VmCommand::Restart`](crate::VmCommand::Restart), the change and its progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart: Option<Box<Restart>>,
+    /// For a volume job, the [`Restart`] that stops the VM for it. The volume job runs only when that job allows it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub part_of: Option<JobId>,
     /// The account of the user who created the job.
     pub account: AccountId,
     /// The name of the user who created the job.
@@ -78,6 +85,8 @@ impl Job {
             command,
             placements: BTreeMap::new(),
             area: Area::default(),
+            restart: None,
+            part_of: None,
             account,
             user,
             created_ms,

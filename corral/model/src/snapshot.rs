@@ -236,6 +236,10 @@ pub struct VmSnapshot {
     pub account: AccountId,
     /// The VM. Its VM snapshots are deleted when it is expunged.
     pub vm: VmId,
+    /// The new VM for which this temporary snapshot is taken. The controller deletes the snapshot when that VM has its
+    /// disks, or cannot get them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub for_clone: Option<VmId>,
     /// Whether the guest agent must freeze a running guest's file systems.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub freeze: bool,

@@ -412,6 +412,9 @@ pub enum VmCommand {
     AddAddress(SecondaryRequest),
     /// Releases a secondary address.
     RemoveAddress(SecondaryAddressId),
+    /// Stops the VM, makes the change in [`Job::restart`](crate::Job::restart), and returns the VM to its previous power
+    /// state.
+    Restart,
 }
 
 /// The parameters of [`VmCommand::Restore`].

@@ -40,6 +40,9 @@ pub struct Job {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("cloudstackType" = "date"))]
     pub completed: Option<String>,
+    /// A problem that did not fail the job, such as a guest that ignored its shutdown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corralwarning: Option<String>,
 }
 
 /// The result of a job that has ended.

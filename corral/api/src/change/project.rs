@@ -37,7 +37,9 @@ pub(super) fn admit(
 pub(crate) fn started_vm(job: &Job) -> Option<VmId> {
     use VmCommand::{Deploy, Reboot, Restore, Start};
     let (vm, command) = job.decode::<VmCommand>()?;
-    matches!(command, Deploy { start: true, .. } | Start { .. } | Reboot { .. } | Restore(_)).then_some(vm)
+    let restarts = job.restart.as_ref().is_some_and(|it| it.may_stop);
+    (restarts || matches!(command, Deploy { start: true, .. } | Start { .. } | Reboot { .. } | Restore(_)))
+        .then_some(vm)
 }
 
 /// Returns the owners that get a resource, a larger resource or a running VM.

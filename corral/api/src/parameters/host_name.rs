@@ -4,7 +4,7 @@
 ///
 /// # Errors
 /// The rules for such names, for the user.
-pub fn check_host_name(name: &str) -> Result<(), String> {
+pub(crate) fn check_host_name(name: &str) -> Result<(), String> {
     let is_fine = name.len() <= 63
         && name.starts_with(|first: char| first.is_ascii_alphabetic())
         && !name.ends_with('-')

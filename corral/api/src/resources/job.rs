@@ -13,9 +13,9 @@ use corral_responses::JobResult;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use super::vm::password;
 use super::vm::volumes::follow_ups;
-use super::{power, public_address, secondary_address, storage_job};
+use super::vm::{clone, password};
+use super::{power, public_address, restart, secondary_address, storage_job};
 use crate::auth::caller::Caller;
 use crate::change::WRITE_TIMEOUT;
 use crate::command::{Command, HandlerFuture, Kind, PAGE, flag, id, parameter, text};
@@ -64,13 +64,20 @@ fn query<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handle
         catch_up(api, id).await?;
         let is_going_on = |world: &World| {
             let own = world.jobs.get(&id).map(|job| &job.record);
-            own.into_iter().chain(follow_ups(world, id).map(|(_, job)| job)).any(|job| job.outcome.is_none())
+            own.into_iter().chain(follow_ups(world, id).map(|(_, job)| job)).any(|job| !has_ended(world, job))
         };
         let _ = timeout(JOB_WAIT, api.cache.until(|world| !is_going_on(world))).await;
         let mut job = find(&Request::new(api, &api.cache.world(), caller, parameters), id)?;
         password::reveal(api, id, &mut job).await?;
         Ok(Answer::new(&job))
     })
+}
+
+/// Returns whether a job has ended, together with its restart and the deletion of its temporary snapshot.
+fn has_ended(world: &World, job: &Job) -> bool {
+    job.outcome.is_some()
+        && restart::whole(world, job).outcome.is_some()
+        && !clone::has_temporary_snapshot(world, job)
 }
 
 fn find(request: &Request<'_>, id: JobId) -> Result<responses::Job, ApiError> {
@@ -184,7 +191,8 @@ fn jobs(request: &Request<'_>) -> Result<Answer, ApiError> {
 
 fn describe_job(request: &Request<'_>, id: JobId, job: &Job) -> responses::Job {
     let (world, result) = (request.world, job_result(request, id, job));
-    let completed = job.outcome.as_ref().filter(|_| result.is_some()).map(|outcome| time(outcome.at_ms));
+    let whole = restart::whole(world, job);
+    let completed = whole.outcome.as_ref().filter(|_| result.is_some()).map(|outcome| time(outcome.at_ms));
     let failed = matches!(result, Some(JobResult::Failed { .. }));
     responses::Job {
         jobid: id.to_string(),
@@ -199,6 +207,7 @@ fn describe_job(request: &Request<'_>, id: JobId, job: &Job) -> responses::Job {
         accountid: job.account.to_string(),
         created: time(job.created_ms),
         completed,
+        corralwarning: restart::warning(whole),
     }
 }
 
@@ -219,6 +228,7 @@ fn describe_receipt(request: &Request<'_>, id: JobId, receipt: &Receipt) -> resp
         accountid: receipt.account.to_string(),
         created: time(receipt.at_ms),
         completed: Some(time(receipt.at_ms)),
+        corralwarning: None,
     }
 }
 
@@ -237,7 +247,8 @@ fn with_job(id: JobId, mut result: JobResult) -> JobResult {
 
 /// Returns a job's result, or `None` while the job is still running.
 fn job_result(request: &Request<'_>, id: JobId, job: &Job) -> Option<JobResult> {
-    let (world, caller, outcome) = (request.world, request.caller, job.outcome.as_ref()?);
+    let (world, caller) = (request.world, request.caller);
+    let outcome = restart::whole(world, job).outcome.as_ref().filter(|_| has_ended(world, job))?;
     let failed = |failure: &Failure, text| {
         let ApiError { code, text, details } = (&Failure { text, ..failure.clone() }).into();
         Some(JobResult::Failed { errorcode: code, errortext: text, details })
@@ -337,7 +348,10 @@ fn command_name<'a>(world: &'a World, id: JobId, job: &Job) -> Option<&'a str> {
         VmCommand::Deploy { .. } => "deployVirtualMachine",
         VmCommand::Start { .. } => "startVirtualMachine",
         VmCommand::Stop { .. } => "stopVirtualMachine",
-        VmCommand::Reboot { .. } => "rebootVirtualMachine",
+        VmCommand::Restart if job.restart.as_ref().is_some_and(|it| it.size.is_some()) => {
+            "scaleVirtualMachine"
+        }
+        VmCommand::Reboot { .. } | VmCommand::Restart => "rebootVirtualMachine",
         VmCommand::Restore(_) => "restoreVirtualMachine",
         VmCommand::Migrate { .. } => "migrateVirtualMachine",
         VmCommand::MigrateWithVolumes { .. } => "migrateVirtualMachineWithVolume",

@@ -52,6 +52,7 @@ mod rebalance;
 mod reconnect;
 mod recorded;
 mod replaced_disks;
+mod restart;
 mod role;
 mod router;
 mod rule;

@@ -9,6 +9,7 @@ use corral_planner::controller::{Replaced, check_volume_command, disks_being_res
 use corral_responses as responses;
 use uuid::Uuid;
 
+use super::restart::RESTART;
 use super::volume;
 use crate::change::Change;
 use crate::command::{Command, OWNERS, PAGE, Parameter, id, list};
@@ -42,6 +43,7 @@ pub(super) const COMMANDS: &[Command] = &[
         list("volumeids")
             .about("The IDs of the only volumes that get their disks back (see listVolumes)")
             .narrows(),
+        RESTART,
     ])
     .asynchronous()
     .event("VOLUME.UNDO", "Volume")
@@ -184,7 +186,7 @@ fn restore(request: &Request<'_>) -> Result<Change, ApiError> {
     if let Some(vm) = view.vm() {
         operation.resource = ("VirtualMachine", vm.into());
     }
-    volume::queue(request, &view, operation, &command)
+    volume::queue_with_restart(request, &view, operation, &command)
 }
 
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {

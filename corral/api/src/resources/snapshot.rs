@@ -11,6 +11,7 @@ use corral_responses as responses;
 use jiff::Timestamp;
 use uuid::Uuid;
 
+use super::restart::{self, RESTART};
 use super::tag::{TagFilter, initial_notes};
 use super::volume;
 use crate::auth::caller::Caller;
@@ -67,7 +68,7 @@ pub(super) const COMMANDS: &[Command] = &[
         "Replaces a volume's contents with one of its snapshots; the volume's VM must be stopped",
         revert,
     )
-    .takes(&[id("id").required()])
+    .takes(&[id("id").required(), RESTART])
     .asynchronous()
     .event("SNAPSHOT.REVERT", "Snapshot")
     .returns::<responses::Snapshot>(),
@@ -170,9 +171,18 @@ fn revert(request: &Request<'_>) -> Result<Change, ApiError> {
         ))
     })?;
     let command = VolumeCommand::Revert(id);
-    volume::check(request.world, &view, &command)?;
     let checks = view.check_unchanged(zone, Transaction::default()).check_exists(Snapshot::path(zone, id));
     let operation = operation(id, snapshot, "reverting to");
+    if let Some(restart) = restart::requested(request, view.volume.id) {
+        return restart.queue(
+            request,
+            operation,
+            (view.volume.id, &command),
+            checks,
+            answer(request, id, snapshot),
+        );
+    }
+    volume::check(request.world, &view, &command)?;
     operation.queue(request, view.volume.id, &command, checks, answer(request, id, snapshot))
 }
 

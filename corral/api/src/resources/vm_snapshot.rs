@@ -9,6 +9,7 @@ use corral_planner::controller::lineage::Lineage;
 use corral_responses as responses;
 use uuid::Uuid;
 
+use super::restart::{self, RESTART};
 use super::snapshot::default_name;
 use super::tag::TagFilter;
 use super::volume;
@@ -51,7 +52,7 @@ pub(super) const COMMANDS: &[Command] = &[
         "Replaces the contents of a stopped VM's volumes with a VM snapshot",
         revert,
     )
-    .takes(&[id("vmsnapshotid").required()])
+    .takes(&[id("vmsnapshotid").required(), RESTART])
     .asynchronous()
     .event("VMSNAPSHOT.REVERTTO", "VmSnapshot")
     .returns::<responses::VirtualMachine>(),
@@ -106,6 +107,15 @@ fn state(world: &World, id: VmSnapshotId) -> (&'static str, Option<String>) {
 }
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {
+    take(request, Uuid::new_v4().into(), None)
+}
+
+/// Queues the VM snapshot `id` with the parameters of `createVMSnapshot`. A snapshot for a clone is temporary.
+pub(super) fn take(
+    request: &Request<'_>,
+    id: VmSnapshotId,
+    for_clone: Option<VmId>,
+) -> Result<Change, ApiError> {
     let (world, parameters) = (request.world, request.parameters);
     if parameters.flag("snapshotmemory", false) {
         return Err(ApiError::parameter(
@@ -127,12 +137,12 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         description: parameters.text("description")?.unwrap_or_default().into(),
         account: known.account,
         vm,
+        for_clone,
         freeze: request.parameters.flag("quiescevm", false),
         hardware_profile: Some(known.hardware_profile),
         created_ms: Lineage::new(world, Some(vm)).next_ms(vm, now_ms),
         notes: Notes::default(),
     };
-    let id: VmSnapshotId = Uuid::new_v4().into();
     let transaction = Transaction::default().create(VmSnapshot::path(zone, id), &snapshot);
     let operation = operation(id, &snapshot, "taking");
     let result = answer(world, id, &snapshot);
@@ -152,7 +162,11 @@ fn named<'a>(
 fn revert(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, snapshot, exists) = named(request)?;
     let operation = operation(id, snapshot, "reverting to");
-    queue(request, snapshot.vm, operation, &VolumeCommand::RevertVm(id), exists, Answer::success())
+    let (root, command) = (VolumeId::root_of(snapshot.vm), VolumeCommand::RevertVm(id));
+    match restart::requested(request, root) {
+        Some(restart) => restart.queue(request, operation, (root, &command), exists, Answer::success()),
+        None => queue(request, snapshot.vm, operation, &command, exists, Answer::success()),
+    }
 }
 
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {

@@ -5,6 +5,7 @@
 
 mod effect;
 mod limits;
+mod multi_step;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -9,7 +9,8 @@ mod response;
 pub(crate) mod scope;
 
 use std::path::{Path, PathBuf};
-use std::sync::Once;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
@@ -27,7 +28,7 @@ pub(crate) use self::project::PROJECT_ID;
 pub(crate) use self::resources::{Listed, Named};
 pub(crate) use self::response::Row;
 use crate::output::{self, say};
-use crate::progress;
+use crate::{interrupt, progress};
 
 /// The names and values of a command's parameters.
 pub(crate) type Parameters<'a> = [(&'a str, &'a str)];
@@ -69,6 +70,8 @@ pub(crate) struct Client {
     shows_waits: bool,
     /// Whether to repeat the requests that a starting host refuses because it has no quorum.
     awaits_quorum: bool,
+    /// The flag that Ctrl-C sets, if the client catches signals.
+    interrupted: Option<Arc<AtomicBool>>,
 }
 
 /// Quotes `text` for a POSIX shell if it contains special characters.
@@ -121,6 +124,7 @@ impl Client {
                     data: None,
                     shows_waits: false,
                     awaits_quorum: true,
+                    interrupted: None,
                 }));
             }
             (Some(_), None) => "CLOUDSTACK_SECRET",
@@ -143,12 +147,19 @@ impl Client {
             data: Some(data.into()),
             shows_waits: false,
             awaits_quorum: true,
+            interrupted: None,
         })
     }
 
     /// Returns a client that shows the elapsed time of each job. It must not wait for several jobs at once.
     pub(crate) fn showing_waits(&self) -> Self {
         Self { shows_waits: true, ..self.clone() }
+    }
+
+    /// Returns a client that answers Ctrl-C by saying that its job continues. Call it after the last question to the user.
+    pub(crate) fn catching_signals(&self) -> Result<Self, Failure> {
+        let interrupted = Some(interrupt::catch_signals().map_err(Failure::local)?);
+        Ok(Self { interrupted, ..self.showing_waits() })
     }
 
     /// Returns a client that fails at once if a starting host has no quorum.
@@ -352,7 +363,16 @@ impl Client {
         let (mut bar, mut clock) = (None, None);
         poll(|| {
             let job = self.job(&queued.jobid)?;
+            if let Some(warning) = job.corralwarning.filter(|_| job.jobstatus != 0) {
+                output::print_notice(format_args!("{}", zabra_cli::escape::one_field(&warning)));
+            }
             match (job.jobstatus, job.jobresult) {
+                (0, _) if self.interrupted.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed)) => {
+                    Err(Failure::Refused(format!(
+                        "interrupted; the job continues, and `corral api queryAsyncJobResult jobid={}` shows its result",
+                        queued.jobid
+                    )))
+                }
                 (0, _) => {
                     if job.jobprocstatus > 0 {
                         drop(clock.take());

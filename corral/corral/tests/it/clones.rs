@@ -1,12 +1,9 @@
 //! Tests of `corral clone` in a simulated cloud.
 
-use std::io::{BufRead as _, BufReader, Read as _};
-use std::process::Stdio;
-
 use serde_json::{Value, json};
 use zabra_testkit::eventually;
 
-use crate::cloud::{Cloud, corral};
+use crate::cloud::Cloud;
 use crate::passwords::piped;
 use crate::user::{User, text};
 
@@ -105,41 +102,17 @@ fn refused_clone_leaves_no_snapshot_or_volume() {
 }
 
 #[test]
-fn interrupted_clone_leaves_no_snapshot() {
+fn source_cannot_be_removed_until_its_clone_is_complete() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start_with_slow_tasks(data.path());
     cloud.line_ok("run hello --name web --size tiny");
-    for (name, signal) in [("early", "INT"), ("late", "TERM")] {
-        let mut child =
-            corral(data.path()).args(["clone", "web", name]).stderr(Stdio::piped()).spawn().unwrap();
-        let (mut stderr, mut said) = (BufReader::new(child.stderr.take().unwrap()), String::new());
-        stderr.read_line(&mut said).unwrap();
-        assert!(said.contains("temporary VM snapshot"), "{said}");
-        if name == "late" {
-            eventually("the clone exists", || rows(&cloud, "ls").into_iter().find(|vm| vm["name"] == name));
-        }
-        zabra_testkit::signal(child.id(), signal).unwrap();
-        stderr.read_to_string(&mut said).unwrap();
-        // On a busy machine, the command can finish before the signal.
-        assert!(child.wait().unwrap().success() || said.contains("interrupted; "), "{said}");
-        eventually("the snapshot is deleted", || rows(&cloud, "snapshot vm ls").is_empty().then_some(()));
-    }
-    eventually("the clone runs", || {
-        rows(&cloud, "ls").into_iter().find(|vm| vm["name"] == "late" && vm["state"] == "Running")
-    });
-}
-
-#[test]
-fn removal_of_the_source_waits_for_the_clone() {
-    let data = tempfile::tempdir().unwrap();
-    let cloud = Cloud::start_with_slow_tasks(data.path());
-    cloud.line_ok("run hello --name web --size tiny");
-    cloud.line_ok("snapshot vm create web golden");
-    let snapshot = &rows(&cloud, "snapshot vm ls")[0];
-    let request = [("vmsnapshotid", text(&snapshot["id"])), ("name", "web2"), ("startvm", "false")];
-    User::admin(&cloud).call("createVMFromVMSnapshot", &request).unwrap();
-    cloud.line_ok("rm web --yes");
+    let (admin, source) = (User::admin(&cloud), rows(&cloud, "ls")[0]["id"].clone());
+    let request = [("virtualmachineid", text(&source)), ("name", "web2"), ("startvm", "false")];
+    admin.call("createVMFromVMSnapshot", &request).unwrap();
+    let refusal = admin.call("destroyVirtualMachine", &[("id", text(&source)), ("expunge", "true")]);
+    assert!(format!("{refusal:?}").contains("the VM is being cloned"), "{refusal:?}");
     eventually("the snapshot is deleted", || rows(&cloud, "snapshot vm ls").is_empty().then_some(()));
+    cloud.line_ok("rm web --yes");
     assert!(cloud.line_ok("start web2").ends_with("Running\n"));
 }
 

@@ -120,20 +120,20 @@ fn resize_restarts_a_vm_only_on_request_and_never_shrinks_its_disk() {
         let vm = shown(&cloud, "web");
         json!([vm["state"], vm["cpunumber"], vm["memory"], vm["volumes"][0]["size"].as_u64().unwrap() >> 30])
     };
-    let stops = || cloud.line_ok("events web --type VM.STOP --since 1h").lines().count() - 1;
+    let resizes = || cloud.line_ok("events web --type VM.UPGRADE --since 1h").lines().count() - 1;
     assert_eq!(cloud.run(&["resize", "web"]).status.code(), Some(2));
     assert!(cloud.line_err("resize web --cpus 2 --disk 3G").contains("pass --restart"));
     assert!(cloud.line_err("resize web --size huge --restart").contains("no size is named huge"));
     assert_eq!(size(), json!(["Running", 1, 512, 1]));
     cloud.line_ok("resize web --disk 3G");
     assert!(cloud.line_err("resize web --disk 2G --cpus 2 --restart").contains("cannot shrink"));
-    assert_eq!((size(), stops()), (json!(["Running", 1, 512, 3]), 0));
+    assert_eq!((size(), resizes()), (json!(["Running", 1, 512, 3]), 0));
 
     for _ in 0..2 {
         let said = cloud.line_ok("resize web --cpus 2 --disk 4G --restart");
-        assert_eq!((&*said, stops()), ("web  custom (2 CPUs, 512 MiB)  disk 4 GiB  Running\n", 1));
+        assert_eq!((&*said, resizes()), ("web  custom (2 CPUs, 512 MiB)  disk 4 GiB  Running\n", 1));
     }
-    assert!(cloud.line_err("resize web --memory 900G --restart").contains("running again with the old one"));
+    assert!(cloud.line_err("resize web --memory 900G --restart").contains("the VM was not stopped"));
     assert_eq!(size(), json!(["Running", 2, 512, 4]));
     cloud.line_ok("stop web");
     cloud.line_ok("resize web --size large --restart");

@@ -31,6 +31,7 @@ mod identity_commands;
 mod image_catalog;
 mod imports;
 mod input;
+mod interruptions;
 mod ipv6;
 mod isos;
 mod kept_behaviour;

@@ -48,7 +48,9 @@ pub(super) fn current_jobs<C: JobCommand>(world: &World) -> BTreeMap<C::Target, 
 /// Iterates over all unfinished jobs whose command has type `C`, the oldest first.
 pub(super) fn unfinished_jobs<C: JobCommand>(world: &World) -> impl Iterator<Item = CurrentJob<'_, C>> {
     let mut unfinished: Vec<_> = world.jobs.specs().filter(|(_, job)| job.outcome.is_none()).collect();
-    unfinished.sort_unstable_by_key(|(id, job)| (job.created_ms, *id));
+    // The clock of an API server must not put a job between the steps of a restart.
+    let is_restarting = |job: &Job| job.restart.is_some() && job.begun.is_some();
+    unfinished.sort_unstable_by_key(|(id, job)| (!is_restarting(job), job.created_ms, *id));
     unfinished.into_iter().filter_map(|(id, record)| {
         let (target, command) = record.decode::<C>()?;
         Some(CurrentJob { id, record, target, command, queued: Vec::new() })

@@ -16,6 +16,7 @@
 //! | `backup_progress` | the progress of a backup or restore, and what it waits for |
 //! | `operation` | the locks and record changes of one volume job, for `storage`, `copies` and `backups` |
 //! | `volume_checks` | whether a volume command is allowed, and whether a location suits a volume |
+//! | `sources` | whether an unfinished copy needs a VM or a volume |
 //! | `new_volumes` | the placement and records of the volumes that a restore or a clone creates |
 //! | `serials` | the serial numbers of a VM's disks |
 //! | `work`, `task` | the storage tasks and new disks of a job, and the agents that run the tasks |
@@ -84,6 +85,7 @@ mod repository_lock;
 mod round;
 mod serials;
 mod settings;
+mod sources;
 mod storage;
 mod survey;
 mod suspended;
@@ -109,6 +111,7 @@ pub use garbage::{Replaced, disks_being_restored, undo_obstacle};
 pub use network::network_obstacle;
 pub use round::Decision;
 use round::Round;
+pub use sources::check_expunge;
 pub use storage::{progress, volume_destinations, volume_obstacle};
 pub use vm::{FailoverObstacle, failover_obstacle};
 pub use vm::{Impairment, Proposal, check_resize, impairment, propose_rebalance};
@@ -123,7 +126,7 @@ pub use crate::time_zone::UtcOffset;
 /// The planners that run in each planning round, in order. Earlier planners have priority for host capacity.
 /// Balancing VMs across hosts and pruning the event log come last, because they run only if no other planner made a change.
 const PASSES: &[fn(&mut Round<'_>)] = &[
-    vm::plan,
+    |round| vm::plan(round, storage::check_before_stop),
     storage::plan,
     copies::plan,
     backups::plan,

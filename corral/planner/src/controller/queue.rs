@@ -7,7 +7,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use corral_model::{
-    Area, HostId, Job, JobId, VmCommand, VmId, VmSnapshotId, VolumeCommand, VolumeId, World, derive_id,
+    Area, HostId, Job, JobId, Restart, RestartStage, VmCommand, VmId, VmSnapshotId, VolumeCommand, VolumeId,
+    World, derive_id,
 };
 
 use super::job::{self, CurrentJob};
@@ -41,9 +42,12 @@ impl<'w> Queue<'w> {
         jobs.retain(|job| {
             let is_backup = matches!(job.command, VolumeCommand::BackUpVm(_));
             let is_next = is_backup && job.record.begun.is_none() && unlocked.contains(&job.target);
-            !job.record.work.is_unlocked && !is_next
+            let is_held = job.record.begun.is_none()
+                && restart_of(world, job)
+                    .is_some_and(|it| it.stage != RestartStage::Changing || it.volume_job != Some(job.id));
+            !job.record.work.is_unlocked && !is_next && !is_held
         });
-        jobs.sort_by_key(|job| job.record.begun.is_none());
+        jobs.sort_by_key(|job| (job.record.begun.is_none(), restart_of(world, job).is_none()));
         let (vm_jobs, mut volumes) = (job::current_jobs::<VmCommand>(world), BTreeSet::new());
         for job in jobs.into_iter().filter(|job| volumes.insert(job.target)) {
             let Some(vm) = vm_of(world, job.target, &job.command) else {
@@ -59,6 +63,7 @@ impl<'w> Queue<'w> {
                 }
                 _ if job.record.begun.is_some() => true,
                 _ if queue.blocked.contains(&vm) => false,
+                _ if restart_of(world, &job).is_some() => true,
                 None => true,
                 Some(other) if other.record.begun.is_some() => false,
                 // cloud-init sets up only the disks that the guest has at its first boot.
@@ -81,6 +86,11 @@ impl<'w> Queue<'w> {
     }
 }
 
+/// Returns the unfinished restart that a volume job is a part of.
+pub(super) fn restart_of<'w>(world: &'w World, job: &VolumeJob<'_>) -> Option<&'w Restart> {
+    world.jobs.get(&job.record.part_of?).filter(|it| it.outcome.is_none())?.restart.as_deref()
+}
+
 /// Returns the VM that a volume belongs to, or will belong to after `command`.
 pub(super) fn vm_of(world: &World, volume: VolumeId, command: &VolumeCommand) -> Option<VmId> {
     world.volume(volume)?.attached.map(|(vm, _)| vm).or(attach_target(command))
@@ -99,12 +109,6 @@ pub(super) const fn attach_target(command: &VolumeCommand) -> Option<VmId> {
 pub(super) fn restore_job(deploy: JobId) -> JobId {
     // The ids that a job issues for its tasks and disks have numbers from 1.
     derive_id(deploy, 0)
-}
-
-/// Returns whether an unfinished job clones one of the VM's snapshots. Such a job needs the VM's records.
-pub(super) fn is_being_cloned(world: &World, vm: VmId) -> bool {
-    let unfinished = world.jobs.values().filter(|job| job.outcome.is_none());
-    unfinished.filter_map(|job| world.vm_snapshots.spec(cloned_snapshot(world, job)?)).any(|it| it.vm == vm)
 }
 
 /// Returns the VM snapshot that a job copies to a new VM. A forced stop ends the deploy job, but not the volume job.

@@ -75,6 +75,8 @@ pub(super) struct Round<'a> {
     pub(super) has_overlay: bool,
     /// The VMs for which a change has already been planned in this planning round.
     pub(super) followed: BTreeSet<VmId>,
+    /// The VMs that a job has stopped and will start again. They keep their CPU and memory reserved.
+    pub(super) restarting: BTreeSet<VmId>,
     /// The snapshots whose records a decision of this round writes or checks.
     pub(super) claimed: BTreeSet<SnapshotId>,
     /// The backups whose records a decision of this round writes or checks.
@@ -191,6 +193,7 @@ impl<'a> Round<'a> {
             has_overlay: settings.networking.overlay
                 && world.nets.spec(NetworkId::default_of(zone)).is_some(),
             followed: BTreeSet::new(),
+            restarting: BTreeSet::new(),
             claimed: BTreeSet::new(),
             claimed_backups: BTreeSet::new(),
             scratch_locations: BTreeSet::new(),

@@ -11,7 +11,7 @@ use corral_model::{
 };
 
 use super::conflict::{Conflict, conflicts};
-use super::{found, host, timeline, volume};
+use super::{found, host, sources, timeline, volume};
 use crate::health;
 use crate::mib::Mib;
 use crate::protection;
@@ -35,6 +35,18 @@ fn require(condition: bool, text: &str) -> Check {
 /// # Errors
 /// The command would fail. The message says why, and what to do.
 pub fn check_volume_command(world: &World, id: VolumeId, command: &VolumeCommand) -> Result<(), Failure> {
+    check_when_stopped(world, id, command)?;
+    let (&VolumeCommand::Resize { size_mib, .. }, Some(volume)) = (command, world.volume(id)) else {
+        return Ok(());
+    };
+    let allocation = volume.attached.and_then(|(vm, _)| world.vms.status(vm));
+    let is_exported = allocation.is_some_and(|allocation| allocation.wanted == TargetState::Running)
+        && volume.location().is_some_and(|location| volume::storage_host(world, location).is_some());
+    require(!is_exported || size_mib == volume.size_mib, GROWS_ONLY_UNUSED)
+}
+
+/// Like [`check_volume_command`], but allows a resize that needs a stopped VM.
+pub(super) fn check_when_stopped(world: &World, id: VolumeId, command: &VolumeCommand) -> Check {
     let volume = world.volume(id).ok_or_else(|| refusal("the volume no longer exists"))?;
     let record = world.data_volumes.status(id);
     let is_destroyed = record.is_some_and(|record| record.destroyed_ms.is_some());
@@ -77,6 +89,7 @@ pub fn check_volume_command(world: &World, id: VolumeId, command: &VolumeCommand
         VolumeCommand::Detach => {
             require(!volume.is_root(), "a root volume cannot be detached")?;
             let (vm, _) = volume.attached.ok_or_else(|| refusal("the volume is not attached to a VM"))?;
+            sources::check_detach(world, id).map_err(refusal)?;
             return check_hot_plug(world, vm);
         }
         _ => require(!is_destroyed, "the volume is destroyed; recover it first")?,
@@ -264,9 +277,7 @@ fn check_resize(world: &World, volume: &Volume, size_mib: u64, offering: Option<
         check_needs(world, location, &offering.storage)
             .map_err(|failure| refusal(format!("{}; move the volume instead", failure.text)))?;
     }
-    let is_running = allocation.is_some_and(|allocation| allocation.wanted == TargetState::Running);
-    let is_exported = is_running && volume::storage_host(world, location).is_some();
-    require(!is_exported || size_mib == volume.size_mib, GROWS_ONLY_UNUSED)
+    Ok(())
 }
 
 pub(super) const GROWS_ONLY_UNUSED: &str = "a disk on a storage host cannot grow while a VM uses it, because QEMU cannot resize an NBD export; stop the VM or detach the volume first";

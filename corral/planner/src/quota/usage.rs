@@ -58,7 +58,9 @@ impl Usage {
                 || allocation
                     .is_none_or(|it| matches!(it.wanted, TargetState::Running | TargetState::Stopped))
             {
-                add(vm.account, &[(Vm, 1), (Cpu, vm.size.cpus.into()), (Memory, vm.size.memory_mib.into())]);
+                let (cpus, memory_mib) = pending.resized.get(&id).copied().unwrap_or_default();
+                let (cpus, memory_mib) = (vm.size.cpus.max(cpus), vm.size.memory_mib.max(memory_mib));
+                add(vm.account, &[(Vm, 1), (Cpu, cpus.into()), (Memory, memory_mib.into())]);
             }
             add(
                 vm.account,
@@ -212,6 +214,8 @@ pub(super) fn copies_upload(world: &World, written: &World, now_ms: i64) -> bool
 #[derive(Default)]
 struct Pending {
     recovered: BTreeSet<VmId>,
+    /// The most CPUs and memory in MiB that each VM gets from a resize or from its rollback.
+    resized: BTreeMap<VmId, (u32, u32)>,
     /// The least size of volumes, in MiB.
     sizes: BTreeMap<VolumeId, u64>,
     /// The size in MiB of the volume or snapshot that each template copies.
@@ -241,6 +245,12 @@ impl Pending {
         if let Some((vm, command)) = job.decode::<VmCommand>() {
             match command {
                 VmCommand::Recover => _ = self.recovered.insert(vm),
+                VmCommand::Restart if !is_done => {
+                    for it in job.restart.iter().flat_map(|it| it.size.iter().chain(&it.old_size)) {
+                        let (cpus, memory_mib) = self.resized.entry(vm).or_default();
+                        (*cpus, *memory_mib) = (it.size.cpus.max(*cpus), it.size.memory_mib.max(*memory_mib));
+                    }
+                }
                 VmCommand::Destroy { .. } if is_done => _ = self.recovered.remove(&vm),
                 // A restore is the only job that can shrink a volume.
                 VmCommand::Restore(it) if is_done => {
@@ -338,6 +348,11 @@ pub fn affected(world: &World, written: &World) -> BTreeMap<AccountId, Vec<Resou
     for job in written.jobs.values() {
         let (volume, kinds): (_, &[_]) = match (job.decode::<VmCommand>(), job.decode::<VolumeCommand>()) {
             (Some((vm, VmCommand::Recover)), _) => (VolumeId::root_of(vm), &[Vm, Cpu, Memory]),
+            (Some((vm, VmCommand::Restart)), _)
+                if job.restart.as_ref().is_some_and(|it| it.size.is_some()) =>
+            {
+                (VolumeId::root_of(vm), &[Cpu, Memory])
+            }
             (Some((vm, VmCommand::Restore(_))), _) => (VolumeId::root_of(vm), &[PrimaryStorage]),
             (
                 _,

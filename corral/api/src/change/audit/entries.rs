@@ -20,6 +20,10 @@ pub(crate) fn of_job<'a>(id: JobId, job: &Job, find: impl Fn(VmId) -> Option<&'a
         VmCommand::Start { .. } => ("VM.START", "starting"),
         VmCommand::Stop { .. } => ("VM.STOP", "stopping"),
         VmCommand::Reboot { .. } => ("VM.REBOOT", "rebooting"),
+        VmCommand::Restart if job.restart.as_ref().is_some_and(|it| it.size.is_some()) => {
+            ("VM.UPGRADE", "resizing")
+        }
+        VmCommand::Restart => ("VM.REBOOT", "restarting"),
         VmCommand::Restore { .. } => ("VM.RESTORE", "restoring"),
         VmCommand::Migrate { .. } | VmCommand::MigrateWithVolumes { .. } => ("VM.MIGRATE", "migrating"),
         VmCommand::Destroy { .. } => ("VM.DESTROY", "destroying"),

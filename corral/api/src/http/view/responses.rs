@@ -314,6 +314,7 @@ fn command_verb(command: VmCommand) -> &'static str {
         | VmCommand::ChangeCd(_)
         | VmCommand::AddAddress(_)
         | VmCommand::RemoveAddress(_) => "update",
+        VmCommand::Restart => "change",
         VmCommand::Recover => "recover",
         VmCommand::Expunge => "remove",
     }

@@ -4,19 +4,20 @@ use corral_model::{
     BackedUpVolume, Backup, DiskOffering, DiskOfferingId, Resource as _, SavedVolume, Transaction,
     VolumeCommand, VolumeId, VolumeOrigin, World, path,
 };
-use corral_planner::controller::backups::{check_restore, source_repository};
+use corral_planner::controller::backups::{check_restore, check_restore_when_stopped, source_repository};
 use corral_responses as responses;
 use uuid::Uuid;
 
 use super::answer::volume_api_id;
 use super::backups::{ID, operation};
 use crate::change::Change;
-use crate::command::{Command, id, text};
+use crate::command::{Command, flag, id, text};
 use crate::context::backups::saved_size_mib;
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
+use crate::resources::restart::{self, RESTART};
 use crate::resources::volume::create;
 
 pub(crate) const COMMANDS: &[Command] = &[
@@ -25,7 +26,13 @@ pub(crate) const COMMANDS: &[Command] = &[
         "Replaces the contents of a stopped VM's volumes with a backup",
         restore,
     )
-    .takes(&[ID.required()])
+    .takes(&[
+        ID.required(),
+        RESTART,
+        flag("corralstartvm")
+            .narrows()
+            .about("With corralrestart, whether to start the restored VM; the default is true"),
+    ])
     .asynchronous()
     .event("BACKUP.RESTORE", "Backup")
     .returns::<responses::Success>(),
@@ -57,11 +64,18 @@ fn restore(request: &Request<'_>) -> Result<Change, ApiError> {
     })?;
     request.check_access(vm.account)?;
     request.check_restore_owner(backup, request.manifest(id)?, vm.account)?;
-    check_restore(request.world, backup.vm, id).map_err(|reason| request.refusal(&reason))?;
     let checks =
         Transaction::default().check(path::vm(zone, backup.vm), vm).check_exists(Backup::path(zone, id));
     let (root, command) = (VolumeId::root_of(backup.vm), VolumeCommand::RestoreVm(id));
-    operation(id, backup, "restoring").queue(request, root, &command, checks, Answer::success())
+    let operation = operation(id, backup, "restoring");
+    if let Some(mut pending) = restart::requested(request, root) {
+        check_restore_when_stopped(request.world, backup.vm, id)
+            .map_err(|reason| request.refusal(&reason))?;
+        pending.restart.start = request.parameters.flag("corralstartvm", true);
+        return pending.queue(request, operation, (root, &command), checks, Answer::success());
+    }
+    check_restore(request.world, backup.vm, id).map_err(|reason| request.refusal(&reason))?;
+    operation.queue(request, root, &command, checks, Answer::success())
 }
 
 fn restore_volume(request: &Request<'_>) -> Result<Change, ApiError> {

@@ -1,6 +1,8 @@
 //! Creates a VM from a snapshot of another VM.
 
-use corral_model::{ROOT_DEVICE, Resource as _, Role, Transaction, Vm, VmId, VmSnapshot, VmSnapshotId};
+use corral_model::{
+    Job, ROOT_DEVICE, Resource as _, Role, Transaction, Vm, VmCommand, VmId, VmSnapshot, VmSnapshotId, World,
+};
 use corral_planner::controller::copies::check_clone;
 use corral_responses as responses;
 
@@ -8,10 +10,11 @@ use super::deploy::{self, DeployOptions};
 use crate::change::Change;
 use crate::command::{Command, flag, id, list, map, text};
 use crate::context::request::Request;
+use crate::derived_id::derived_id;
 use crate::describe::{self, OsType};
 use crate::error::ApiError;
 use crate::parameters::Parameters;
-use crate::resources::{custom_size, offering, security_group};
+use crate::resources::{custom_size, offering, security_group, vm_snapshot};
 
 pub(crate) const COMMANDS: &[Command] = &[Command::change(
     "createVMFromVMSnapshot",
@@ -19,7 +22,9 @@ pub(crate) const COMMANDS: &[Command] = &[Command::change(
     create,
 )
 .takes(&[
-    id("vmsnapshotid").required(),
+    id("vmsnapshotid"),
+    id("virtualmachineid")
+        .about("Instead of vmsnapshotid, the ID of a VM to copy through a temporary snapshot (see listVirtualMachines)"),
     text("name"),
     text("displayname"),
     flag("startvm")
@@ -38,34 +43,86 @@ pub(crate) const COMMANDS: &[Command] = &[Command::change(
 .event("VM.CREATE.FROM.VMSNAPSHOT", "VirtualMachine")
 .returns::<responses::VirtualMachine>()];
 
-fn create(given: &Request<'_>) -> Result<Change, ApiError> {
-    let (world, (zone, _)) = (given.world, given.zone()?);
-    let snapshot_id: VmSnapshotId = given.parameters.required_id("vmsnapshotid")?;
+const TAKE: &Command = Command::named(vm_snapshot::COMMANDS, "createVMSnapshot");
+
+fn create(request: &Request<'_>) -> Result<Change, ApiError> {
+    match ["vmsnapshotid", "virtualmachineid"].map(|name| request.parameters.is_set(name)) {
+        [true, false] => from_snapshot(request),
+        [false, true] => through_temporary_snapshot(request),
+        _ => Err(ApiError::parameter("pass either vmsnapshotid or virtualmachineid")),
+    }
+}
+
+fn from_snapshot(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (world, (zone, _)) = (request.world, request.zone()?);
+    let snapshot_id: VmSnapshotId = request.parameters.required_id("vmsnapshotid")?;
     let missing = || ApiError::no_such("vmsnapshotid", snapshot_id);
     let snapshot = world.vm_snapshots.spec(snapshot_id).ok_or_else(missing)?;
-    given.check_access(snapshot.account)?;
+    request.check_access(snapshot.account)?;
     let parts = check_clone(world, snapshot_id).map_err(ApiError::parameter)?;
     let root = parts.iter().find(|part| part.device == ROOT_DEVICE);
     let root = root.and_then(|part| world.snapshots.status(part.snapshot)).ok_or_else(missing)?;
     let source = world.vms.spec(snapshot.vm).ok_or_else(missing)?;
+    queue_clone(request, (snapshot.vm, source), root.size_mib, |_, vm| {
+        vm.cloning_from = Some(snapshot_id);
+        vm.hardware_profile = snapshot.hardware_profile.unwrap_or(source.hardware_profile);
+        Ok(Transaction::default().check_exists(VmSnapshot::path(zone, snapshot_id)))
+    })
+}
+
+fn through_temporary_snapshot(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (source_id, source) = request.vm("virtualmachineid")?;
+    request.require_complete_upgrade("A clone without a VM snapshot")?;
+    queue_clone(request, (source_id, source), source.size.disk_mib, |id, vm| {
+        let snapshot = temporary_snapshot(id);
+        (vm.cloning_from, vm.hardware_profile) = (Some(snapshot), source.hardware_profile);
+        let parameters = &Parameters::new(&[
+            ("virtualmachineid".into(), source_id.to_string()),
+            ("name".into(), format!("clone-{}", &snapshot.to_string()[..8])),
+            ("description".into(), format!("Temporary, for the clone {}", vm.name)),
+        ]);
+        Ok(vm_snapshot::take(&Request { parameters, ..TAKE.within(request) }, snapshot, Some(id))?
+            .transaction)
+    })
+}
+
+fn temporary_snapshot(clone: VmId) -> VmSnapshotId {
+    derived_id(&format!("{clone} snapshot")).into()
+}
+
+/// Returns whether `job` deploys a clone whose temporary snapshot still exists.
+pub(crate) fn has_temporary_snapshot(world: &World, job: &Job) -> bool {
+    !world.vm_snapshots.is_empty()
+        && matches!(job.decode(), Some((vm, VmCommand::Deploy { .. })) if world.vm_snapshots.contains_key(&temporary_snapshot(vm)))
+}
+
+/// Queues the deployment of a VM like `source`. `link` names the snapshot in the new VM, and returns the snapshot's writes.
+fn queue_clone(
+    given: &Request<'_>,
+    (source_id, source): (VmId, &Vm),
+    root_mib: u64,
+    link: impl FnOnce(VmId, &mut Vm) -> Result<Transaction, ApiError>,
+) -> Result<Change, ApiError> {
+    let (world, (zone, _)) = (given.world, given.zone()?);
     check_offering(given, source)?;
 
     let networks: Vec<_> =
-        source.requested_nics(zone, snapshot.vm).map(|nic| nic.network.to_string()).collect();
+        source.requested_nics(zone, source_id).map(|nic| nic.network.to_string()).collect();
     let names_networks = given.parameters.require("iptonetworklist").is_ok();
     let defaults = (!names_networks).then(|| ("networkids".into(), networks.join(",")));
     let parameters = &given.parameters.with_defaults(defaults.as_slice());
     let request = &Request { parameters, ..*given };
-    let options = DeployOptions::like(source, root.size_mib);
+    let options = DeployOptions::like(source, root_mib);
     let (id, mut vm, mut checks) = deploy::new_vm(request, source.account, options)?;
-    vm.cloning_from = Some(snapshot_id);
-    vm.hardware_profile = snapshot.hardware_profile.unwrap_or(source.hardware_profile);
+    let snapshot = link(id, &mut vm)?;
     inherit(request, source, &mut vm);
     add_security_groups(request, source, (id, &mut vm), &mut checks)?;
-    let checks = checks.check_exists(VmSnapshot::path(zone, snapshot_id));
     // A static address in the guest would collide with the source's, and nothing filters addresses on a LAN.
     let is_on_lan = world.lans_of(&vm).next().is_some();
-    deploy::queue_deployment(request, id, &vm, checks, parameters.flag("startvm", !is_on_lan))
+    let mut change =
+        deploy::queue_deployment(request, id, &vm, checks, parameters.flag("startvm", !is_on_lan))?;
+    change.transaction.writes.extend(snapshot.writes);
+    Ok(change)
 }
 
 /// Refuses a size that the VM's owner could no longer deploy, unless the caller is a root administrator.

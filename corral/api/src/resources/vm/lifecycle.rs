@@ -3,6 +3,7 @@
 use corral_model::{
     AccessState, Failure, JobId, Restore, Transaction, VmCommand, VmId, VmState, World, path,
 };
+use corral_planner::controller::check_expunge;
 use corral_responses as responses;
 
 use super::deploy;
@@ -255,6 +256,10 @@ fn restore(request: &Request<'_>) -> Result<Change, ApiError> {
 fn destroy(request: &Request<'_>) -> Result<Change, ApiError> {
     let ((vm, known), (zone, _)) = (request.vm("id")?, request.zone()?);
     let (expunge, created_ms) = (request.parameters.flag("expunge", false), now_ms());
+    // The controller refuses too, but only after this transaction has deleted rules and queued the volumes' jobs.
+    if expunge {
+        check_expunge(request.world, vm).map_err(ApiError::parameter)?;
+    }
     let exists = Transaction::default().check(path::vm(zone, vm), known);
     let (id, transaction) = request.add_job(exists, vm, &VmCommand::Destroy { expunge }, created_ms)?;
     let transaction = destroy_data_volumes(request, (id, created_ms), vm, expunge, transaction)?;
@@ -264,6 +269,7 @@ fn destroy(request: &Request<'_>) -> Result<Change, ApiError> {
 
 fn expunge(request: &Request<'_>) -> Result<Change, ApiError> {
     let ((vm, _), mut change) = (request.vm("id")?, job(request, VmCommand::Expunge)?);
+    check_expunge(request.world, vm).map_err(ApiError::parameter)?;
     // In any other state, the job fails and the VM keeps its addresses.
     if matches!(VmState::of(request.world, vm), VmState::Destroyed | VmState::Error | VmState::Expunging) {
         change.transaction = revoke_ipv6_rules(request.world, vm, change.transaction);

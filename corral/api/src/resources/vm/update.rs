@@ -1,8 +1,8 @@
 //! Commands that change the settings of an existing VM.
 
 use corral_model::{
-    EventKind, Offering, OfferingId, Size, Transaction, Versioned, VirtualDevices, Vm, VmAllocation, VmId,
-    VmState, path,
+    EventKind, Offering, OfferingId, Size, Sizing, Transaction, Versioned, VirtualDevices, Vm, VmAllocation,
+    VmId, VmState, VolumeCommand, VolumeId, path,
 };
 use corral_planner::Mib;
 use corral_planner::controller::check_resize;
@@ -10,13 +10,15 @@ use corral_responses as responses;
 
 use super::deploy;
 use crate::change::Change;
-use crate::command::{Command, Fixed, Ignored, Parameter, Unsupported, flag, id, list, map, text};
+use crate::command::{Command, Fixed, Ignored, Parameter, Unsupported, flag, id, list, long, map, text};
 use crate::context::request::Request;
+use crate::context::volumes::{VolumeView, size_mib};
 use crate::context::{devices, hardware_profile, user_data};
 use crate::describe::{self, OsType};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::resources::{custom_size, recorded, security_group};
+use crate::resources::restart::{PendingRestart, RESTART};
+use crate::resources::{custom_size, recorded, security_group, volume};
 use crate::time::now_ms;
 
 pub(crate) const COMMANDS: &[Command] = &[
@@ -63,7 +65,13 @@ pub(crate) const COMMANDS: &[Command] = &[
     .event("VM.UPGRADE", "VirtualMachine")
     .returns::<responses::VirtualMachine>(),
     Command::change("scaleVirtualMachine", "Changes the service offering of a stopped VM", scale)
-        .takes(&[id("id").required(), id("serviceofferingid").required(), SIZE])
+        .takes(&[
+            id("id").required(),
+            id("serviceofferingid").required(),
+            SIZE,
+            RESTART,
+            long("corralrootdisksize").about("The size in GiB to which the same job grows the root volume"),
+        ])
         .asynchronous()
         .restricts(&[Unsupported(&["maxiops", "miniops"]), Ignored(&["automigrate", "shrinkok"])])
         .event("VM.UPGRADE", "VirtualMachine")
@@ -142,8 +150,45 @@ fn change_service(request: &Request<'_>) -> Result<Change, ApiError> {
 
 fn scale(request: &Request<'_>) -> Result<Change, ApiError> {
     let ((id, known), vm) = (request.vm("id")?, resized(request)?);
+    let may_stop = request.parameters.flag(RESTART.name, false);
+    let root_mib =
+        size_mib(request.parameters, "corralrootdisksize")?.filter(|&mib| mib != known.size.disk_mib);
+    if may_stop || root_mib.is_some() {
+        return queue_resize(request, PendingRestart::new(id, may_stop), (id, vm), root_mib);
+    }
     let transaction = replace_stopped(request, id, known, &vm)?;
     Change::with_receipt_about(request, vm.account, transaction, answer(request, id, &vm))
+}
+
+/// Queues the job that grows a VM's root volume to `root_mib`, and gives the VM the size of `resized`.
+fn queue_resize(
+    request: &Request<'_>,
+    mut pending: PendingRestart,
+    (id, resized): (VmId, Vm),
+    root_mib: Option<u64>,
+) -> Result<Change, ApiError> {
+    const RESIZE: &Command = Command::named(volume::change::COMMANDS, "resizeVolume");
+    let Vm { offering, size, labels, disk_rates, network_rate, restart, .. } = resized;
+    let restart = (offering != describe::custom_offering_id()).then_some(restart);
+    pending.restart.size = Some(Sizing { offering, size, restart, labels, disk_rates, network_rate });
+    let answer = Answer::job(pending.id);
+    let Some(size_mib) = root_mib else {
+        return Ok(Change { transaction: pending.add(request, Transaction::default())?, answer });
+    };
+    if size_mib < size.disk_mib {
+        return Err(invalid!(
+            "corralrootdisksize",
+            "must be at least {}, because a volume cannot shrink",
+            Mib(size.disk_mib)
+        ));
+    }
+    let root =
+        VolumeView::find(request.world, VolumeId::root_of(id)).ok_or_else(|| ApiError::no_such("id", id))?;
+    let (operation, command) =
+        (volume::operation(&root, "resizing"), VolumeCommand::Resize { size_mib, offering: None });
+    let (request, checks) = (&RESIZE.within(request), Transaction::default());
+    let queued = pending.queue(request, operation, (root.volume.id, &command), checks, Answer::success())?;
+    Ok(Change { answer, ..queued })
 }
 
 fn regroup(request: &Request<'_>) -> Result<Change, ApiError> {

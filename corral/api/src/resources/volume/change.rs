@@ -6,7 +6,7 @@ use corral_responses as responses;
 use serde_json::Value;
 
 use super::create::check_same_account;
-use super::job::{operation, queue};
+use super::job::{operation, queue, queue_with_restart};
 use crate::auth::caller::Caller;
 use crate::change::Change;
 use crate::command::{Command, Fixed, HandlerFuture, Ignored, Unsupported, flag, id, long, text};
@@ -18,6 +18,7 @@ use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::parameters::Parameters;
 use crate::resources::disk_offering;
+use crate::resources::restart::RESTART;
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command::change("attachVolume", "Attaches a data volume to a running or stopped VM", attach)
@@ -31,7 +32,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         .event("VOLUME.DETACH", "Volume")
         .returns::<responses::Volume>(),
     Command::change("resizeVolume", "Grows a volume", |request| resize(request, "resizing"))
-        .takes(&[id("id").required(), id("diskofferingid"), long("size")])
+        .takes(&[id("id").required(), id("diskofferingid"), long("size"), RESTART])
         .asynchronous()
         .restricts(&[Fixed(&["maxiops", "miniops"], "0"), Ignored(&["automigrate", "shrinkok"])])
         .event("VOLUME.RESIZE", "Volume")
@@ -39,7 +40,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command::change("changeOfferingForVolume", "Changes the disk offering of a data volume", |request| {
         resize(request, "changing the disk offering of")
     })
-    .takes(&[id("id").required(), id("diskofferingid").required(), long("size")])
+    .takes(&[id("id").required(), id("diskofferingid").required(), long("size"), RESTART])
     .asynchronous()
     .restricts(&[Fixed(&["maxiops", "miniops"], "0"), Ignored(&["automigrate", "shrinkok"])])
     .event("VOLUME.CHANGE.DISK.OFFERING", "Volume")
@@ -150,7 +151,12 @@ fn resize(request: &Request<'_>, doing: &str) -> Result<Change, ApiError> {
         )));
     }
     let operation = operation(&view, doing);
-    queue(request, &view, operation, &VolumeCommand::Resize { size_mib, offering: new.map(|(id, _)| id) })
+    queue_with_restart(
+        request,
+        &view,
+        operation,
+        &VolumeCommand::Resize { size_mib, offering: new.map(|(id, _)| id) },
+    )
 }
 
 /// Fails for a root volume, which cannot have a disk offering.

@@ -10,6 +10,7 @@ use crate::context::volumes::{VolumeView, has_unfinished_job};
 use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
+use crate::resources::restart;
 
 /// Refuses a command that the controller would refuse. A command that has to wait for earlier jobs is left to
 /// the controller, because those jobs may change the answer.
@@ -58,4 +59,19 @@ pub(crate) fn queue(
     }
     let unchanged = view.check_unchanged(request.zone()?.0, Transaction::default());
     operation.queue(request, view.volume.id, command, unchanged, Answer::named("volume", &result))
+}
+
+/// Like [`queue`], for a command that declares [`restart::RESTART`].
+pub(crate) fn queue_with_restart(
+    request: &Request<'_>,
+    view: &VolumeView<'_>,
+    operation: UserOperation,
+    command: &VolumeCommand,
+) -> Result<Change, ApiError> {
+    let Some(restart) = restart::requested(request, view.volume.id) else {
+        return queue(request, view, operation, command);
+    };
+    let result = Answer::named("volume", &describe::volume(request.world, request.caller, view, None));
+    let unchanged = view.check_unchanged(request.zone()?.0, Transaction::default());
+    restart.queue(request, operation, (view.volume.id, command), unchanged, result)
 }

@@ -6,4 +6,4 @@ mod job;
 pub(super) mod list;
 pub(super) mod transfer;
 
-pub(super) use self::job::{check, operation, queue};
+pub(super) use self::job::{check, operation, queue, queue_with_restart};

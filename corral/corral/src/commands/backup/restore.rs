@@ -104,7 +104,7 @@ fn restore_in_place(
 ) -> Result<(Row<VirtualMachine>, String), Failure> {
     select::check_overwrite(client, backup, &arguments.backup)?;
     let vm = client.get::<VirtualMachine>(&backup.virtualmachineid)?;
-    let (name, id, was_running) = (&vm.name, [("id", &*vm.id)], vm.state == "Running");
+    let (name, was_running) = (&vm.name, vm.state == "Running");
     if !arguments.sizing().is_empty()
         || !arguments.net.is_empty()
         || !arguments.sg.is_empty()
@@ -141,23 +141,10 @@ fn restore_in_place(
     undo::warn_unless_undoable(client, ("virtualmachineid", &vm.id));
     require_consent(arguments.yes, &effect)?;
     print_notice(format_args!("restoring {name} from {}", describe(backup)));
-    if was_running {
-        client.wait("stopVirtualMachine", &id)?;
-    }
-    // After a failure, the VM stays stopped, because the user has just declared its data unwanted.
-    let job =
-        undo::replace_disks(client, "restoreBackup", ("id", &backup.id)).map_err(
-            |failure| match failure {
-                Failure::Refused(reason) if was_running => Failure::Refused(format!(
-                    "{reason}\n{name} is stopped now; start it with `corral start {}`.",
-                    vm.id
-                )),
-                other => other,
-            },
-        )?;
-    if vm.state != "Stopped" && !arguments.no_start {
-        return Ok((client.wait_for("startVirtualMachine", &id)?, job));
-    }
+    let restart = was_running || vm.state == "Error" && !arguments.no_start;
+    let start = (restart && arguments.no_start).then_some("false");
+    let parameters = given(&[("id", Some(&backup.id)), ("corralstartvm", start)]);
+    let job = undo::replace_disks(client, "restoreBackup", &parameters, restart)?;
     Ok((client.get(&vm.id)?, job))
 }
 

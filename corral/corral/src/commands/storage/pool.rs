@@ -1,6 +1,7 @@
 //! `corral pool`: storage pools.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
@@ -14,7 +15,7 @@ use crate::client::lookup::{pick, zone};
 use crate::client::{Client, Named, Row, poll};
 use crate::input::read_secret;
 use crate::output::{print_notice, say, table};
-use crate::size;
+use crate::{interrupt, size};
 
 /// How long `corral pool rm` waits for deleted disks to be erased.
 const ERASE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -130,8 +131,9 @@ fn await_probe(client: &Client, id: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The API removes only pools that are in maintenance.
+/// The API removes only pools that are in maintenance. After a refusal or Ctrl-C, the pool returns to service.
 fn remove(client: &Client, id: &str, force: bool) -> Result<(), Failure> {
+    let interrupted = interrupt::catch_signals().map_err(Failure::local)?;
     let was_in_service = client.get::<StoragePool>(id)?.state != "Maintenance";
     if was_in_service {
         client.wait("enableStorageMaintenance", &[("id", id)])?;
@@ -141,6 +143,9 @@ fn remove(client: &Client, id: &str, force: bool) -> Result<(), Failure> {
     // a storage host that was just stopped takes a moment to end.
     let may_wait = || began.elapsed() < ERASE_TIMEOUT;
     let removed = poll(|| {
+        if interrupted.load(Ordering::Relaxed) {
+            return Err(Failure::Refused("interrupted; the pool was not removed".into()));
+        }
         // Replaced disks do not prevent the removal, but nothing would delete them afterwards.
         let pool = client.get::<StoragePool>(id)?;
         let is_erasing =

@@ -41,10 +41,13 @@ pub(crate) enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Replaces a volume's contents with a snapshot. The VM must be stopped. `corral undo` brings the later writes back, unless space is short
+    /// Replaces a volume's contents with a snapshot. A running VM needs --restart. `corral undo` brings the later writes back, unless space is short
     Revert {
         /// The snapshot's name or ID
         snapshot: String,
+        /// Stops a running VM for the revert, and starts it again
+        #[arg(long)]
+        restart: bool,
     },
     /// Explains the two commands that this word could mean
     #[command(hide = true)]
@@ -128,15 +131,15 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
     match command {
         Command::Create { volume, name, freeze } => create(client, &volume, name.as_deref(), freeze)?,
         Command::Ls { volume, all: of_all, json } => list(client, volume.as_deref(), of_all, json)?,
-        Command::Revert { snapshot } => {
+        Command::Revert { snapshot, restart } => {
             let found = client
                 .find_any::<Snapshot>(&snapshot)
                 .map_err(|failure| vm_snapshot::suggest_revert(client, &snapshot).unwrap_or(failure))?;
             undo::warn_unless_undoable(client, ("id", &found.volumeid));
-            let queued = client.start("revertSnapshot", &[("id", &found.id)])?;
-            let reverted: Snapshot = client.result(&queued)?;
+            let job = undo::replace_disks(client, "revertSnapshot", &[("id", &found.id)], restart)?;
+            let reverted = client.get::<Snapshot>(&found.id)?;
             say!("{}  reverted to {snapshot}", one_field(&reverted.volumename));
-            undo::print_hint(client, &queued.jobid, &reverted.volumename);
+            undo::print_hint(client, &job, &reverted.volumename);
         }
         Command::Restore { .. } => {
             return Err(Failure::Refused(

@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 use zabra_cli::escape::one_field;
 
 use crate::client::lookup::{find_machine, find_volume, id_filter};
-use crate::client::{Client, shell_word};
+use crate::client::{Client, Parameters, shell_word};
 use crate::input::require_consent;
 use crate::output::{plain_time, print_notice, say, table};
 use crate::size;
@@ -90,7 +90,7 @@ fn undo(client: &Client, chosen: &ReplacedDisks, arguments: &Arguments) -> Resul
     let disks: Vec<_> =
         chosen.disks.iter().filter(|it| only.is_empty() || only.contains(&it.volumeid)).collect();
     let vm = disks.first().and_then(|disk| disk.virtualmachineid.as_deref());
-    // The VM is not stopped for a request that the server would refuse anyway. The server then names the reason.
+    // The user is not asked about a request that the server would refuse anyway. The server then names the reason.
     let is_listed = |id: &String| disks.iter().any(|it| it.volumeid == *id);
     let has_all_disks = if only.is_empty() { chosen.complete } else { only.iter().all(is_listed) };
     let is_possible =
@@ -107,22 +107,17 @@ fn undo(client: &Client, chosen: &ReplacedDisks, arguments: &Arguments) -> Resul
     if let Some(vm) = &running {
         let effect = format!("stops {}, brings back {}, and starts the VM again", vm.name, describe(chosen));
         require_consent(arguments.yes, &effect)?;
-        client.wait("stopVirtualMachine", &[("id", &vm.id)])?;
     }
-    let outcome = client.wait("restoreReplacedDisks", &parameters);
-    if outcome.is_ok() {
-        let result = if chosen.operation == "undo" { "reversed" } else { "undone" };
-        for disk in disks {
-            say!("{}  {} {result}", one_field(&disk.volumename), chosen.operation);
-        }
-        print_notice(format_args!(
-            "brought back {}; `corral undo --list` shows the disks that they replace",
-            describe(chosen)
-        ));
+    replace_disks(client, "restoreReplacedDisks", &parameters, running.is_some())?;
+    let result = if chosen.operation == "undo" { "reversed" } else { "undone" };
+    for disk in disks {
+        say!("{}  {} {result}", one_field(&disk.volumename), chosen.operation);
     }
-    // A failed job has changed nothing, so the VM starts in either case.
-    let started = running.map_or(Ok(()), |vm| client.wait("startVirtualMachine", &[("id", &vm.id)]));
-    outcome.and(started)
+    print_notice(format_args!(
+        "brought back {}; `corral undo --list` shows the disks that they replace",
+        describe(chosen)
+    ));
+    Ok(())
 }
 
 /// Warns of each volume that matches `filter`, and whose disk would not be kept if it were replaced now.
@@ -138,9 +133,15 @@ pub(crate) fn warn_unless_undoable(client: &Client, filter: (&str, &str)) {
     }
 }
 
-/// Runs a revert or a restore, and returns the ID of its job.
-pub(crate) fn replace_disks(client: &Client, command: &str, id: (&str, &str)) -> Result<String, Failure> {
-    let queued = client.start(command, &[id])?;
+/// Runs a revert, a restore or an undo, and returns the ID of its job. With `restart`, the job stops and starts the VM.
+pub(crate) fn replace_disks(
+    client: &Client,
+    command: &str,
+    parameters: &Parameters,
+    restart: bool,
+) -> Result<String, Failure> {
+    let (client, flag) = (client.catching_signals()?, restart.then_some(("corralrestart", "true")));
+    let queued = client.start(command, &[parameters, flag.as_slice()].concat())?;
     client.result::<IgnoredAny>(&queued)?;
     Ok(queued.jobid)
 }

@@ -36,12 +36,15 @@ pub(crate) enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Replaces the contents of all volumes of a VM with a VM snapshot. The VM must be stopped. `corral undo` brings the later writes back, unless space is short
+    /// Replaces the contents of all volumes of a VM with a VM snapshot. A running VM needs --restart. `corral undo` brings the later writes back, unless space is short
     Revert {
         /// The VM's name or ID
         vm: String,
         /// The snapshot's name or ID
         snapshot: String,
+        /// Stops a running VM for the revert, and starts it again
+        #[arg(long)]
+        restart: bool,
     },
     /// Permanently deletes a VM snapshot
     Rm {
@@ -79,10 +82,11 @@ pub(super) fn run(client: &Client, command: Command) -> Result<(), Failure> {
                 "account" if of_all => it.owner, "id" if of_all => it.id,
             });
         }
-        Command::Revert { vm, snapshot } => {
+        Command::Revert { vm, snapshot, restart } => {
             let found = find(client, &vm, &snapshot)?;
             undo::warn_unless_undoable(client, ("virtualmachineid", &found.virtualmachineid));
-            let job = undo::replace_disks(client, "revertToVMSnapshot", ("vmsnapshotid", &found.id))?;
+            let job =
+                undo::replace_disks(client, "revertToVMSnapshot", &[("vmsnapshotid", &found.id)], restart)?;
             say!("{vm}  reverted to {snapshot}");
             for part in &found.corralparts {
                 let Some(problem) = &part.problem else { continue };

@@ -2,7 +2,7 @@
 
 use clap::{ArgGroup, Args};
 use corral_daemon::Failure;
-use corral_responses::{CUSTOM_OFFERING, VirtualMachine};
+use corral_responses::{CUSTOM_OFFERING, VirtualMachine, Volume};
 
 use super::show::{describe_size, volumes_of};
 use super::sizing::Sizing;
@@ -53,46 +53,17 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
             vm.state.to_lowercase()
         )));
     }
-    let (this, restarts) =
-        ([("id", &*vm.id)], *restart && vm.state == "Running" && (scales || disk.is_some()));
-    let change = || {
-        if scales {
-            client.wait("scaleVirtualMachine", &[&this[..], &scale].concat())?;
-        }
-        let Some(gib) = &disk else { return Ok(()) };
-        client.wait("resizeVolume", &[("id", &root.id), ("size", gib)]).inspect_err(|_| {
-            if scales {
-                print_notice(format_args!(
-                    "{name} has its new CPUs and memory, but its root volume has not grown"
-                ));
-            }
-        })
-    };
-    if restarts {
-        client.wait("stopVirtualMachine", &this)?;
-    }
-    let changed = change();
-    if restarts {
-        // Neither a refused change nor a size for which no host has room may leave the VM stopped.
-        let started = client.wait("startVirtualMachine", &this);
-        if started.is_err() && !(scales && start_with_old_size(client, &vm).is_ok()) {
-            print_notice(format_args!(
-                "{name} is stopped; its size before this command was {}",
-                describe_size(&vm)
-            ));
-        } else if started.is_err() {
-            print_notice(format_args!(
-                "{name} cannot start with the new size, and is running again with the old one"
-            ));
-        } else if changed.is_err() {
-            print_notice(format_args!("the change has failed, and {name} is running again"));
-        }
-        changed.and(started)?;
-    } else {
-        changed?;
+    let restarts = *restart && vm.state == "Running" && (scales || disk.is_some());
+    let (client, flag) = (&client.catching_signals()?, restarts.then_some(("corralrestart", "true")));
+    if scales {
+        let grow = disk.as_deref().map(|gib| ("corralrootdisksize", gib));
+        let parameters = [&[("id", &*vm.id)], &scale[..], grow.as_slice(), flag.as_slice()].concat();
+        client.wait("scaleVirtualMachine", &parameters)?;
+    } else if let Some(gib) = &disk {
+        client.wait("resizeVolume", &[&[("id", &*root.id), ("size", &**gib)], flag.as_slice()].concat())?;
     }
     let now = client.get::<VirtualMachine>(&vm.id)?;
-    let disk_size = arguments.disk.map_or(root.size, |gib| gib << 30);
+    let disk_size = client.get::<Volume>(&root.id)?.size;
     say!("{}  {}  disk {}  {}", now.name, describe_size(&now), size::show(disk_size), now.state);
     if disk.is_some() && !restarts && now.state == "Running" {
         print_notice(format_args!(
@@ -100,19 +71,6 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
         ));
     }
     Ok(())
-}
-
-/// Gives a stopped VM the size and the HA setting that it had in `old`, and starts it.
-fn start_with_old_size(client: &Client, old: &VirtualMachine) -> Result<(), Failure> {
-    let (this, cpus, memory) = (("id", &*old.id), old.cpunumber.to_string(), old.memory.to_string());
-    let mut parameters = vec![this, ("serviceofferingid", &old.serviceofferingid)];
-    if old.serviceofferingid == CUSTOM_OFFERING {
-        parameters.extend([("details[0].cpuNumber", &*cpus), ("details[0].memory", &*memory)]);
-    }
-    if client.wait_for::<VirtualMachine>("scaleVirtualMachine", &parameters)?.haenable != old.haenable {
-        client.call("updateVirtualMachine", &[this, ("haenable", &old.haenable.to_string())])?;
-    }
-    client.wait("startVirtualMachine", &[this])
 }
 
 /// Returns whether the parameters of `scaleVirtualMachine` ask for anything that the VM does not have yet. Repeating

@@ -86,6 +86,22 @@ pub(super) fn own_manifest(world: &World, id: BackupId) -> Result<&Manifest, Str
 /// # Errors
 /// The reason why not, for the user.
 pub fn check_restore(world: &World, vm: VmId, backup: BackupId) -> Result<(), String> {
+    check_restore_when_stopped(world, vm, backup)?;
+    if let state @ (VmState::Starting | VmState::Running | VmState::Migrating) = VmState::of(world, vm) {
+        return Err(format!("the VM is {state}; stop the VM first"));
+    }
+    Ok(())
+}
+
+/// Like [`check_restore`], but allows a running VM. Returns for each volume of the backup the volume that it replaces.
+///
+/// # Errors
+/// The reason why not, for the user.
+pub fn check_restore_when_stopped(
+    world: &World,
+    vm: VmId,
+    backup: BackupId,
+) -> Result<Vec<Option<VolumeId>>, String> {
     let manifest = ready_manifest(world, backup)?;
     let (spec, allocation) = existing_vm(world, vm).map_err(|text| format!("{text}; {AS_NEW_VM}"))?;
     if allocation.is_some_and(|it| it.nameless) {
@@ -105,16 +121,13 @@ pub fn check_restore(world: &World, vm: VmId, backup: BackupId) -> Result<(), St
     if let Some(outage) = locations.find_map(|location| health::outage(world, location)) {
         return Err(format!("a disk of the VM is on {outage}; bring that storage back, or {AS_NEW_VM}"));
     }
-    if let state @ (VmState::Starting | VmState::Running | VmState::Migrating) = VmState::of(world, vm) {
-        return Err(format!("the VM is {state}; stop the VM first"));
-    }
     let listed = allocation.map_or(0, |it| it.disks.len().saturating_sub(1));
     if listed + targets.iter().filter(|it| it.is_none()).count() > usize::from(MAX_DEVICE) {
         return Err(format!(
             "the VM would have more than {MAX_DEVICE} data volumes; detach those that were added since the backup"
         ));
     }
-    Ok(())
+    Ok(targets)
 }
 
 /// Returns for each volume of `manifest` the VM's volume that a restore replaces with it. This is the same volume if it is

@@ -52,7 +52,7 @@ pub use self::chains::{
 };
 pub use self::checks::{
     backups_in_use, check_backup, check_deletion, check_offering_removal, check_repository_command,
-    check_repository_idle, check_restore, check_verification, ready_manifest,
+    check_repository_idle, check_restore, check_restore_when_stopped, check_verification, ready_manifest,
 };
 pub(super) use self::checks::{first_lost, repair_advice};
 pub use self::copies::source_repository;

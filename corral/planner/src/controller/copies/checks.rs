@@ -46,6 +46,15 @@ pub fn check_snapshot_ready(world: &World, snapshot: SnapshotId) -> Result<(), S
 /// # Errors
 /// The reason why not, for the user.
 pub fn check_revert(world: &World, volume: VolumeId, snapshot: SnapshotId) -> Result<(), String> {
+    check_stopped(world, &check_revert_when_stopped(world, volume, snapshot)?)
+}
+
+/// Like [`check_revert`], but allows a running VM. Returns the volume.
+pub(in crate::controller) fn check_revert_when_stopped(
+    world: &World,
+    volume: VolumeId,
+    snapshot: SnapshotId,
+) -> Result<Volume, String> {
     check_snapshot_ready(world, snapshot)?;
     let volume = volume_with_data(world, volume)?;
     let spec = world.snapshots.spec(snapshot).filter(|spec| spec.volume == volume.id);
@@ -54,7 +63,7 @@ pub fn check_revert(world: &World, volume: VolumeId, snapshot: SnapshotId) -> Re
                     volume or template from the snapshot instead"
             .into());
     }
-    check_stopped(world, &volume)
+    Ok(volume)
 }
 
 /// Checks that a snapshot can be deleted now.
@@ -85,6 +94,16 @@ pub fn check_vm_snapshot(world: &World, vm: VmId) -> Result<(), String> {
 /// # Errors
 /// The reason why not, for the user.
 pub fn check_vm_revert(world: &World, id: VmSnapshotId) -> Result<(), String> {
+    check_vm_revert_when_stopped(world, id)?;
+    let root = world.vm_snapshots.spec(id).and_then(|spec| world.volume(VolumeId::root_of(spec.vm)));
+    root.map_or(Ok(()), |root| check_stopped(world, &root))
+}
+
+/// Like [`check_vm_revert`], but allows a running VM.
+pub(in crate::controller) fn check_vm_revert_when_stopped(
+    world: &World,
+    id: VmSnapshotId,
+) -> Result<(), String> {
     let spec = world.vm_snapshots.spec(id).ok_or("the VM snapshot no longer exists")?;
     let allocation = world.vm_snapshots.status(id).ok_or("the VM snapshot is not complete yet")?;
     check_state("VM snapshot", &allocation.state)?;
@@ -101,7 +120,7 @@ pub fn check_vm_revert(world: &World, id: VmSnapshotId) -> Result<(), String> {
                 return Err(format!("{problem}; detach that volume to revert the others"));
             }
             (Some(_), false) => {}
-            (None, true) => check_revert(world, part.volume, part.snapshot)?,
+            (None, true) => drop(check_revert_when_stopped(world, part.volume, part.snapshot)?),
             (None, false) => {
                 return Err(format!(
                     "the VM snapshot includes the volume {}, which is not attached to the VM; attach it first",
@@ -141,8 +160,9 @@ pub fn check_clone(world: &World, id: VmSnapshotId) -> Result<Vec<ClonedPart<'_>
     let vm = world.vm_snapshots.spec(id).ok_or("the VM snapshot no longer exists")?.vm;
     let status = world.vm_snapshots.status(id).ok_or("the VM snapshot is not complete yet")?;
     check_state("VM snapshot", &status.state)?;
+    let allocation = world.vms.status(vm).filter(|it| it.wanted != TargetState::Expunged);
     let (spec, allocation) =
-        world.vms.spec(vm).zip(world.vms.status(vm)).ok_or("the VM snapshot's VM no longer exists")?;
+        world.vms.spec(vm).zip(allocation).ok_or("the VM snapshot's VM no longer exists")?;
     let (disks, mut parts) = (allocation.all_disks(vm, spec), Part::all(world, id));
     parts.sort_by_key(|part| !part.is_root);
     let cloned = parts.into_iter().map(|part| {

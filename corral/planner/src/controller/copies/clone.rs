@@ -21,10 +21,11 @@ pub(in crate::controller) fn clone_vm(op: &mut VolumeOperation<'_, '_>, id: VmSn
     let (world, parts) = (op.round.world, source_parts(op, id)?);
     let sources = all(parts.iter().map(|it| records::read(op.round, &mut op.work, op.job.id, it.snapshot)))?;
     let data = || parts.iter().zip(&sources).filter_map(|(part, &(_, mib))| Some((part.data?, mib)));
-    // The API has counted the root volume together with the VM.
+    // The API has counted the root volume together with the VM. It can grow before a temporary snapshot is taken.
+    let grown_mib = sources.first().map_or(0, |&(_, mib)| mib.saturating_sub(op.volume.size_mib));
     let growth = [
         (ResourceType::Volume, data().map(|_| 1).sum()),
-        (ResourceType::PrimaryStorage, data().map(|(_, mib)| mib).sum()),
+        (ResourceType::PrimaryStorage, data().map(|(_, mib)| mib).chain([grown_mib]).sum()),
     ];
     let host = match op.work.state.host {
         Some(host) => host,
@@ -73,6 +74,9 @@ fn source_parts<'w>(op: &mut VolumeOperation<'_, 'w>, id: VmSnapshotId) -> JobSt
     };
     // Records that were written together may reach the cache one by one.
     let (status, source) = (world.vm_snapshots.status(id), world.vms.status(spec.vm));
+    if spec.for_clone.is_some() && status.is_none_or(|it| it.state == SnapshotState::Creating) {
+        return Err(Halt::Wait);
+    }
     let ready = status.filter(|it| it.state == SnapshotState::Ready);
     let is_cached = |(&volume, &part)| {
         let is_attached = source.is_some_and(|it| it.disks.iter().any(|disk| disk.volume == volume));

@@ -37,6 +37,7 @@ pub use self::checks::{
     check_snapshot_ready, check_vm_revert, check_vm_snapshot,
 };
 use self::checks::{SnapshotsInUse, snapshots_in_use};
+pub(super) use self::checks::{check_revert_when_stopped, check_vm_revert_when_stopped};
 pub(super) use self::clone::clone_vm;
 pub(super) use self::extract::extract;
 pub use self::parts::{Gap, Part};
@@ -44,7 +45,7 @@ pub use self::records::snapshot_position;
 pub(super) use self::snapshot::take_snapshot;
 pub(super) use self::template::template_from_volume;
 pub use self::undo::check_undo;
-pub(super) use self::undo::undo;
+pub(super) use self::undo::{check_undo_when_stopped, undo};
 pub(super) use self::vm_snapshot::{revert_vm, take_vm_snapshot};
 pub(super) use self::volume::{create_from_snapshot, move_offline, move_together, revert, upload};
 use super::job::current_jobs;

@@ -36,6 +36,16 @@ pub fn check_undo<'w>(
     target: VolumeId,
     disks: &BTreeSet<DiskId>,
 ) -> Result<Vec<Replaced<'w>>, String> {
+    let found = check_undo_when_stopped(world, target, disks)?;
+    check_stopped(world, &volume_with_data(world, target)?).map(|()| found)
+}
+
+/// Like [`check_undo`], but allows a running VM.
+pub(in crate::controller) fn check_undo_when_stopped<'w>(
+    world: &'w World,
+    target: VolumeId,
+    disks: &BTreeSet<DiskId>,
+) -> Result<Vec<Replaced<'w>>, String> {
     let found: Option<Vec<_>> = disks.iter().map(|&id| Replaced::find(world, id)).collect();
     let found = found
         .ok_or("the replaced disks are no longer kept; `corral undo --list` shows what can be undone")?;
@@ -50,7 +60,7 @@ pub fn check_undo<'w>(
              the volumes to bring back (`corral undo --only VOLUME`)"
         ));
     }
-    check_stopped(world, &volume).map(|()| found)
+    Ok(found)
 }
 
 pub(in crate::controller) fn undo(op: &mut VolumeOperation<'_, '_>, disks: &BTreeSet<DiskId>) -> JobStep {

@@ -5,9 +5,10 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use corral_model::{
-    AttachedDisk, Original, ReplacementKind, Resource as _, Snapshot, SnapshotId, SnapshotState,
-    StoredSnapshot, Transaction, VmSnapshot, VmSnapshotAllocation, VmSnapshotCommand, VmSnapshotId, VolumeId,
-    VolumeSpec, derive_id, path,
+    AttachedDisk, Epoch, Failure, FailureKind, Job, Original, ReplacementKind, Resource as _, Snapshot,
+    SnapshotId, SnapshotState, StoredSnapshot, TargetState, Transaction, VmId, VmSnapshot,
+    VmSnapshotAllocation, VmSnapshotCommand, VmSnapshotId, VolumeCommand, VolumeId, VolumeSpec, derive_id,
+    path,
 };
 
 use super::checks::{SnapshotsInUse, check_snapshot, check_vm_revert, check_vm_snapshot, volumes_of};
@@ -16,12 +17,12 @@ use super::parts::{Gap, Part};
 use super::records;
 use super::snapshot::{Order, await_capture, await_task, complete, is_unused, place_together};
 use super::volume::quiesce_for_copy;
-use crate::controller::capture;
-use crate::controller::job::current_jobs;
+use crate::controller::job::{CurrentJob, current_jobs};
 use crate::controller::lineage::Lineage;
 use crate::controller::operation::VolumeOperation;
 use crate::controller::round::Round;
 use crate::controller::work::{Halt, JobStep, all};
+use crate::controller::{capture, sources};
 
 pub(in crate::controller) fn take_vm_snapshot(op: &mut VolumeOperation<'_, '_>, id: VmSnapshotId) -> JobStep {
     let is_requested = op.work.agent(0).is_some() || op.work.state.capture.is_some();
@@ -176,12 +177,12 @@ pub(super) fn fail(round: &mut Round<'_>, id: VmSnapshotId, reason: &str) -> Tra
     parts.into_iter().fold(transaction, |transaction, part| records::delete(round, transaction, part))
 }
 
-/// Runs the jobs that delete VM snapshots, and deletes the VM snapshots of expunged VMs.
+/// Runs the jobs that delete VM snapshots, and deletes those of expunged VMs and of finished clones.
 pub(super) fn plan(round: &mut Round<'_>, in_use: &SnapshotsInUse) {
     let (world, zone) = (round.world, round.zone);
     let jobs = current_jobs::<VmSnapshotCommand>(world);
     for (&id, job) in &jobs {
-        if round.is_excluded(id) {
+        if round.is_excluded(id) || world.vm_snapshots.spec(id).is_some() && awaits_copies(round, job) {
             continue;
         }
         let removal = match world.vm_snapshots.spec(id) {
@@ -194,17 +195,61 @@ pub(super) fn plan(round: &mut Round<'_>, in_use: &SnapshotsInUse) {
         }
     }
     for (id, spec) in world.vm_snapshots.specs() {
-        if world.volume(VolumeId::root_of(spec.vm)).is_some()
-            || jobs.contains_key(&id)
-            || round.is_excluded(id)
-        {
+        let checks = match spec.for_clone {
+            _ if world.volume(VolumeId::root_of(spec.vm)).is_none() => {
+                Some(Transaction::default().check_absent(path::vm(zone, spec.vm)))
+            }
+            clone => clone.and_then(|clone| check_clone_ended(round, id, clone)),
+        };
+        let Some(checks) = checks.filter(|_| !jobs.contains_key(&id) && !round.is_excluded(id)) else {
             continue;
-        }
+        };
         if let Some(removal) = delete(round, in_use, id, i64::MAX) {
-            round.push(removal.check_absent(path::vm(zone, spec.vm)));
+            round.push(checks);
+            round.push(removal);
             round.end_decision_about(id);
         }
     }
+}
+
+/// Makes a deletion wait for the jobs that copy its VM snapshot, and fails it if one of them fails. Returns `false` if the
+/// deletion may go on.
+fn awaits_copies(round: &mut Round<'_>, job: &CurrentJob<'_, VmSnapshotCommand>) -> bool {
+    let world = round.world;
+    let copies =
+        || world.jobs.values().filter(|it| sources::copied_vm_snapshot(world, it) == Some(job.target));
+    let (is_copied, has_waited) = (copies().any(|it| it.outcome.is_none()), job.record.begun.is_some());
+    if is_copied && !has_waited {
+        job.begin(round, Transaction::default(), Epoch(0));
+    } else if !is_copied
+        && has_waited
+        && copies().any(|it| it.outcome.as_ref().is_some_and(|it| it.failure.is_some()))
+    {
+        let text =
+            "the VM snapshot stays, because a copy of it has failed; to delete it anyway, repeat the command";
+        job.finish(round, Transaction::default(), Some(Failure::new(FailureKind::Refused, text.into())));
+    } else {
+        return is_copied;
+    }
+    round.end_decision_about(job.target);
+    true
+}
+
+/// Returns the checks under which `clone` will never read its temporary snapshot `id` again, or `None` if it may.
+fn check_clone_ended(round: &Round<'_>, id: VmSnapshotId, clone: VmId) -> Option<Transaction> {
+    let world = round.world;
+    if sources::cloned(world).any(|other| other == id) {
+        return None;
+    }
+    let Some(spec) = world.vms.spec(clone) else {
+        return Some(Transaction::default().check_absent(path::vm(round.zone, clone)));
+    };
+    // A cache can lack an unfinished job, so only a record of the end counts.
+    let is_copy = |job: &Job| job.decode() == Some((VolumeId::root_of(clone), VolumeCommand::CloneVm(id)));
+    let has_ended = spec.cloning_from.is_none()
+        || world.vms.status(clone).is_some_and(|it| it.wanted != TargetState::Stopped)
+        || world.jobs.values().any(|job| is_copy(job));
+    has_ended.then(Transaction::default)
 }
 
 /// Returns a transaction that deletes a VM snapshot, or `None` while it is being taken, is being read, or is

@@ -3,6 +3,7 @@
 
 mod adopt;
 mod attach;
+mod before_stop;
 mod explain;
 mod import;
 mod lifecycle;
@@ -14,9 +15,10 @@ use corral_model::{
     VolumeOrigin, VolumeSpec, path,
 };
 
+pub(super) use self::before_stop::check_before_stop;
 pub use self::explain::{progress, volume_destinations, volume_obstacle};
 use super::operation::VolumeOperation;
-use super::queue::{Queue, VolumeJob};
+use super::queue::{Queue, VolumeJob, restart_of};
 use super::round::Round;
 use super::volume_checks::{self, check_volume_command};
 use super::work::{Halt, JobStep};
@@ -46,6 +48,7 @@ pub(super) fn plan(round: &mut Round<'_>) {
 
 fn dispatch(op: &mut VolumeOperation<'_, '_>) -> JobStep {
     let job = op.job;
+    check_restart(op)?;
     check_restored(op)?;
     if job.record.begun.is_none() && !lifecycle::is_satisfied(op) {
         op.guard_report();
@@ -91,6 +94,16 @@ fn dispatch(op: &mut VolumeOperation<'_, '_>) -> JobStep {
         VolumeCommand::BackUpVm(id) => backups::back_up(op, *id),
         VolumeCommand::RestoreVm(id) => backups::restore_vm(op, *id),
     }
+}
+
+/// Fails a job whose restart has ended without it, as after a refusal.
+fn check_restart(op: &mut VolumeOperation<'_, '_>) -> JobStep {
+    let (world, record) = (op.round.world, op.job.record);
+    let is_left = record.begun.is_none() && restart_of(world, op.job).is_none();
+    let Some(id) = record.part_of.filter(|_| is_left) else { return Ok(()) };
+    job::check_gone(op.round, id).into_iter().for_each(|checks| op.work.guard(checks));
+    let failure = world.jobs.get(&id).and_then(|it| it.outcome.as_ref()?.failure.clone());
+    Err(failure.map_or_else(|| Halt::refused("the job that stops the VM was deleted"), Halt::Fail))
 }
 
 /// Keeps a job from a backup from fencing a data volume that another VM has got since.

@@ -5,7 +5,7 @@
 use alloc::format;
 use alloc::string::String;
 
-use corral_model::{Area, Scope, Vm, VmId, World, settings};
+use corral_model::{Area, DesiredState, Scope, Vm, VmId, World, settings};
 
 use super::planner::{DeployedVm, Location, VmPlanner};
 use crate::controller::round::Round;
@@ -40,7 +40,7 @@ impl VmPlanner<'_, '_> {
     }
 }
 
-/// Checks that a stopped VM could start with the larger spec `resized` without using the capacity that is reserved
+/// Checks that a VM, once stopped, could start with the larger spec `resized` without using the capacity that is reserved
 /// for a failover.
 ///
 /// # Errors
@@ -50,6 +50,13 @@ pub fn check_resize(world: &World, id: VmId, resized: &Vm, now_ms: i64) -> Resul
     let (before, after) = (vm.spec.size.running(), resized.size.running());
     let grows = after.mhz > before.mhz || after.memory_mib > before.memory_mib;
     let Some(mut round) = grows.then(|| Round::new(world, now_ms)).flatten() else { return Ok(()) };
+    if let Some(planned) = vm.allocation.host.and_then(|host| round.ledger.hosts.get_mut(&host)) {
+        planned.change(|plan| {
+            plan.guests.entry(id).and_modify(|guest| {
+                (guest.wish, guest.granted.mhz, guest.granted.memory_mib) = (DesiredState::ShutDown, 0, 0);
+            });
+        });
+    }
     let mut planner = VmPlanner::new(&mut round);
     let location = match vm.allocation.host {
         Some(_) => {

@@ -332,6 +332,7 @@ const fn disturbs(command: VmCommand) -> bool {
         command,
         VmCommand::Stop { .. }
             | VmCommand::Reboot { .. }
+            | VmCommand::Restart
             | VmCommand::Restore(_)
             | VmCommand::Migrate { .. }
             | VmCommand::MigrateWithVolumes { .. }

@@ -6,14 +6,15 @@ use alloc::string::String;
 
 use corral_model::settings::{FAILOVER_DELAY, FAILOVER_SHUTDOWN_DELAY};
 use corral_model::{
-    HostId, MigrationState, PoolId, PoolProbe, Scope, TargetState, VmId, VmState, VolumeLocation, World,
+    HostId, MigrationState, PoolId, PoolProbe, RestartStage, Scope, TargetState, VmId, VmState,
+    VolumeLocation, World,
 };
 
 use super::adoption;
 use super::live_move::missing_witness;
 use super::planner::{DeployedVm, VmPlanner};
 use crate::controller::round::Round;
-use crate::controller::{backup_progress, conflict, host, network, paths, queue, timeline, volume};
+use crate::controller::{backup_progress, conflict, host, network, paths, timeline, volume};
 use crate::health;
 use crate::host::{PAUSED_BY_FULL_DISK, PAUSED_BY_FULL_POOL};
 use crate::ledger::Ledger;
@@ -298,8 +299,11 @@ fn obstacle_while_off(world: &World, vm: VmId) -> Option<String> {
         if allocation.volume_job.is_some() {
             return None;
         }
-        if allocation.wanted == TargetState::Expunged && queue::is_being_cloned(world, vm) {
-            return Some("The VM's removal waits until its clones have their volumes.".into());
+        let mut jobs = world.jobs.values().filter(|job| job.target.id() == Some(vm) && job.outcome.is_none());
+        if jobs.any(|job| {
+            job.restart.as_ref().is_some_and(|it| it.was_running && it.stage == RestartStage::Placing)
+        }) {
+            return Some("A job has stopped the VM for a change, and starts it again as soon as a host can accept it. `corral stop` ends that wait.".into());
         }
         if allocation.wanted == TargetState::Stopped && world.vms.spec(vm)?.restoring_from.is_some() {
             return Some("The VM cannot start until it has been restored from its backup. If that has failed, destroy the VM and restore the backup again.".into());

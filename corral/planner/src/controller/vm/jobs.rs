@@ -14,7 +14,7 @@ use corral_model::{
 
 use super::nics::with_nics;
 use super::planner::{DeployedVm, Location, NEVER_STARTED, VmJob, VmPlanner, has_ended};
-use crate::controller::{garbage, host, nic, queue, timeline, volume};
+use crate::controller::{garbage, host, nic, sources, timeline, volume};
 use crate::profile;
 
 impl VmPlanner<'_, '_> {
@@ -138,6 +138,16 @@ impl VmPlanner<'_, '_> {
     /// Begins a job, or finishes it immediately if the VM's state does not allow the command or already
     /// satisfies it.
     pub(super) fn begin_job(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>) {
+        let is_needed = match job.command {
+            VmCommand::Destroy { expunge: true } | VmCommand::Expunge => {
+                sources::check_expunge(self.world, vm.id)
+            }
+            VmCommand::Restore(_) => sources::check_not_cloned(self.world, vm.id),
+            _ => Ok(()),
+        };
+        if let Err(text) = is_needed {
+            return self.fail(job, vm, FailureKind::Refused, text);
+        }
         let stops = matches!(
             job.command,
             VmCommand::Stop { .. }
@@ -236,6 +246,7 @@ impl VmPlanner<'_, '_> {
             }
             VmCommand::AddAddress(_) | VmCommand::RemoveAddress(_) => self.begin_job(job, vm),
             VmCommand::UpdateNics => self.await_nics(job, vm),
+            VmCommand::Restart => self.continue_restart(job, vm, reported),
             VmCommand::ChangeCd(change) => self.change_cd(job, vm, change),
         }
     }
@@ -254,10 +265,7 @@ impl VmPlanner<'_, '_> {
         if vm.spec.awaits_disks() {
             return self.refuse_unrestored(job, vm);
         }
-        // A storage host that went back would take this start for an automatic restart, until it has seen the stop.
-        if vm.allocation.all_disks(vm.id, vm.spec).iter().any(|it| volume::went_back(self.world, it))
-            && self.check_volume(vm).is_ok()
-        {
+        if self.awaits_storage_host(vm) {
             return self.supervise(vm);
         }
         let location = match (vm.allocation.host, vm.allocation.pool) {
@@ -290,6 +298,13 @@ impl VmPlanner<'_, '_> {
             Ok(location) => self.run_new_epoch(job, vm, Some(location), DesiredState::Run { abrupt: false }),
             Err(text) => self.fail(job, vm, FailureKind::NoRoom, text),
         }
+    }
+
+    /// Returns whether a storage host that went back would take a start for an automatic restart, because it has not seen
+    /// the stop yet.
+    pub(super) fn awaits_storage_host(&self, vm: DeployedVm<'_>) -> bool {
+        vm.allocation.all_disks(vm.id, vm.spec).iter().any(|it| volume::went_back(self.world, it))
+            && self.check_volume(vm).is_ok()
     }
 
     fn reboot(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, forced: bool) {
@@ -328,6 +343,17 @@ impl VmPlanner<'_, '_> {
         location: Option<Location>,
         desired: DesiredState,
     ) {
+        let (transaction, epoch) = self.new_epoch(vm, location, desired);
+        job.begin(self.round, transaction, epoch);
+    }
+
+    /// Returns the transaction that starts a new instance of the VM, and the epoch of that instance.
+    pub(super) fn new_epoch(
+        &mut self,
+        vm: DeployedVm<'_>,
+        location: Option<Location>,
+        desired: DesiredState,
+    ) -> (Transaction, Epoch) {
         let pool = location.and_then(|location| location.pool);
         let mut allocation = VmAllocation {
             wanted: TargetState::Running,
@@ -342,8 +368,7 @@ impl VmPlanner<'_, '_> {
             let checks = self.place_root(Transaction::default(), vm.id, vm.spec, &mut allocation);
             self.round.push(checks);
         }
-        let transaction = self.reallocate(vm, &allocation, desired);
-        job.begin(self.round, transaction, allocation.epoch);
+        (self.reallocate(vm, &allocation, desired), allocation.epoch)
     }
 
     fn stop(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, wanted: TargetState, desired: DesiredState) {
@@ -380,7 +405,7 @@ impl VmPlanner<'_, '_> {
     /// Checks the progress of a job that starts a VM. The job succeeds once the VM is running. It fails if
     /// the start is stuck and other jobs are queued behind it. `reported` is the state that the host reports
     /// for the VM's latest start.
-    fn await_start(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, reported: Option<&GuestState>) {
+    pub(super) fn await_start(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, reported: Option<&GuestState>) {
         // During a reboot, the old epoch still runs while it shuts down.
         let has_new_epoch = job.record.begun.is_none_or(|begun| vm.allocation.epoch >= begun);
         if reported == Some(&GuestState::Running) && has_new_epoch {
@@ -407,7 +432,7 @@ impl VmPlanner<'_, '_> {
         }
     }
 
-    fn await_stop(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>) {
+    pub(super) fn await_stop(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>) {
         if self.world.is_presumed_off(vm.id) {
             let mut release = self.release_capacity(vm);
             let recorded = self.record_timeout(vm, EventKind::Stopped, |epoch| epoch == vm.allocation.epoch);
@@ -423,19 +448,23 @@ impl VmPlanner<'_, '_> {
 
     /// Returns a transaction that adds an event if the VM's host reports a shutdown that timed out, and `is_meant`
     /// accepts its epoch. Otherwise the transaction only checks the VM's allocation.
-    fn record_timeout(
+    pub(super) fn record_timeout(
         &self,
         vm: DeployedVm<'_>,
         kind: EventKind,
         is_meant: impl FnOnce(Epoch) -> bool,
     ) -> Transaction {
-        let report = vm.allocation.host.and_then(|host| self.world.hosts.status(host));
-        if !report.and_then(|it| it.timed_out.get(&vm.id).copied()).is_some_and(is_meant) {
+        if !self.timed_out(vm).is_some_and(is_meant) {
             return self.check_allocation(vm);
         }
         let text = "the guest did not shut down within vm.shutdown.timeout, so its power was cut";
         let history = self.history_with(vm, kind, text);
         self.set_allocation(vm, &VmAllocation { history, ..vm.copy_allocation() })
+    }
+
+    /// Returns the epoch of the VM's latest instance that ignored a shutdown.
+    pub(super) fn timed_out(&self, vm: DeployedVm<'_>) -> Option<Epoch> {
+        self.world.hosts.status(vm.allocation.host?)?.timed_out.get(&vm.id).copied()
     }
 
     fn await_erasure(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, reported: Option<&GuestState>) {
@@ -449,7 +478,6 @@ impl VmPlanner<'_, '_> {
         if is_erased {
             if vm.allocation.volume_job.is_none()
                 && (vm.allocation.disks.is_empty() || self.world.is_off(vm.id))
-                && !queue::is_being_cloned(self.world, vm.id)
             {
                 self.delete_records(job, vm);
             }
@@ -596,6 +624,7 @@ const fn is_overruled(command: VmCommand, wanted: TargetState) -> bool {
         }
         VmCommand::Destroy { expunge: true } | VmCommand::Expunge => !matches!(wanted, TargetState::Expunged),
         VmCommand::Recover
+        | VmCommand::Restart
         | VmCommand::UpdateNics
         | VmCommand::ChangeCd(_)
         | VmCommand::AddAddress(_)
@@ -618,6 +647,7 @@ const fn remedy(command: VmCommand) -> &'static str {
         VmCommand::Destroy { .. } => "it is already being deleted",
         VmCommand::Recover => "only a destroyed VM can be recovered",
         VmCommand::UpdateNics
+        | VmCommand::Restart
         | VmCommand::ChangeCd(_)
         | VmCommand::AddAddress(_)
         | VmCommand::RemoveAddress(_) => "try again later",

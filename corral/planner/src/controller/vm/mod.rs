@@ -20,6 +20,7 @@ mod migrate_volumes;
 mod nics;
 mod planner;
 mod recovery;
+mod restart;
 mod restore;
 mod secondary_addresses;
 mod supervise;
@@ -48,6 +49,7 @@ pub(super) use self::nics::with_nics;
 pub(super) use self::planner::has_ended;
 use self::planner::{DeployedVm, VmJob, VmPlanner};
 pub(super) use self::recovery::OUTDATED;
+use self::restart::VolumeJobCheck;
 
 pub use self::survival::{FailoverObstacle, failover_obstacle};
 use self::system_user::UserIds;
@@ -57,9 +59,11 @@ use super::{host, job, nic};
 use crate::profile;
 
 /// Plans the next step for each VM, at most one per planning round.
-pub(super) fn plan(round: &mut Round<'_>) {
+pub(super) fn plan(round: &mut Round<'_>, check: VolumeJobCheck) {
     let world = round.world;
     let jobs = job::current_jobs::<VmCommand>(world);
+    let restarting = jobs.values().filter(|job| job.record.restart.as_ref().is_some_and(|it| it.was_running));
+    round.restarting = restarting.map(|job| job.target).collect();
     let mut planner = VmPlanner::new(round);
     planner.queue = Queue::of(world);
     planner.users = UserIds::of(world);
@@ -81,7 +85,7 @@ pub(super) fn plan(round: &mut Round<'_>) {
     // New VMs have no pool and come last, so the VMs of lost hosts get the free capacity first.
     for (id, entry) in by_pool.into_values().rev().flatten() {
         if !planner.round.is_excluded(id) {
-            planner.plan_vm(id, entry, jobs.get(&id));
+            planner.plan_vm(id, entry, jobs.get(&id), check);
             nic::follow(planner.round, id);
             planner.round.end_decision_about(id);
         }
@@ -89,7 +93,7 @@ pub(super) fn plan(round: &mut Round<'_>) {
 }
 
 impl VmPlanner<'_, '_> {
-    fn plan_vm(&mut self, id: VmId, entry: &VmEntry, job: Option<&VmJob<'_>>) {
+    fn plan_vm(&mut self, id: VmId, entry: &VmEntry, job: Option<&VmJob<'_>>, check: VolumeJobCheck) {
         let Some(spec) = &entry.spec else { return };
         let Some(allocation) = &entry.status else {
             return job.into_iter().for_each(|job| self.deploy(job, spec));
@@ -115,6 +119,9 @@ impl VmPlanner<'_, '_> {
             (None, Some(job)) if adoption::awaits_hosts(self.world, job) => {}
             (None, Some(job)) if job.record.begun.is_none() && self.has_volume_job(vm) => {
                 self.overtake_or_wait(job, vm)
+            }
+            (None, Some(job)) if job.record.begun.is_none() && job.command == VmCommand::Restart => {
+                self.begin_restart(job, vm, check)
             }
             (None, Some(job)) if job.record.begun.is_none() => self.begin_job(job, vm),
             (None, Some(job)) => self.continue_job(job, vm),

@@ -341,6 +341,9 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
             // A stopping VM keeps its current reservation until it is off. Do not raise it, because capacity
             // that the VM released may belong to another VM by now.
             (_, _, Some(before)) if may_run => before.granted,
+            (_, _, Some(before)) if self.round.restarting.contains(&id) => {
+                Resources { disk_mib: pool.map_or(spec.size.disk_mib, |_| 0), ..before.granted }
+            }
             _ if pool.is_some() => Resources::default(),
             _ => spec.size.stopped(),
         };

@@ -231,6 +231,10 @@ pub(super) struct ModelAgent {
     pub(super) is_cut: bool,
     /// Whether the tasks that would finish in the next step fail instead.
     pub(super) fails: bool,
+    /// Whether no new instance can start.
+    pub(super) fails_starts: bool,
+    /// Whether every shutdown times out.
+    pub(super) ignores_shutdowns: bool,
     /// Whether copies make no progress.
     pub(super) is_slow: bool,
     pub(super) low_disk: Option<LowDisk>,
@@ -323,6 +327,9 @@ impl ModelAgent {
         let (plan, mut report) = (self.host_plan.clone(), HostReport::default());
         for (&vm, assignment) in &plan.guests {
             let state = self.reconcile(host, vm, assignment, storage);
+            if self.ignores_shutdowns && assignment.wish == DesiredState::ShutDown {
+                report.timed_out.insert(vm, assignment.epoch);
+            }
             report.guests.extend(state.map(|state| (vm, GuestReport { epoch: assignment.epoch, state })));
         }
         for (&vm, guest) in self.guests.iter().filter(|(vm, _)| plan.storage.disks.contains_key(vm)) {
@@ -354,6 +361,9 @@ impl ModelAgent {
         let location = assignment.pool.map_or(VolumeLocation::Host(host), VolumeLocation::Pool);
         let original = Disk { id: DiskId::root_of(vm), location };
         match assignment.wish {
+            DesiredState::Run { .. } if self.fails_starts && before.is_none() => {
+                return Some(GuestState::Failed("injected failure".into()));
+            }
             DesiredState::Run { .. } => {}
             DesiredState::ShutDown | DesiredState::PowerOff => return Some(GuestState::Off(Ending::Asked)),
             DesiredState::Leave => return Some(GuestState::Erased),

@@ -1,7 +1,8 @@
 //! Clones of VMs. `faults` also runs a clone between all kinds of storage.
 
 use corral_model::{
-    SnapshotCommand, TargetState, VmCommand, VmId, VmSnapshotCommand, VolumeCommand, VolumeId, VolumeOrigin,
+    JobId, SnapshotCommand, TargetState, VmCommand, VmId, VmSnapshotCommand, VolumeCommand, VolumeId,
+    VolumeOrigin,
 };
 
 use super::cloud::Cloud;
@@ -70,29 +71,46 @@ fn failed_clone_has_no_disk_and_cannot_start() {
 }
 
 #[test]
-fn copies_of_a_vm_snapshot_complete_although_its_vm_is_expunged() {
-    for location in KINDS {
-        let mut prepared = Cloud::new(0);
-        let source = prepared.deploy_with_volumes(&[location, KINDS[1]]);
-        prepared.run(source, &STOP);
-        let (whole, job) = prepared.snapshot_vm(source);
-        prepared.complete(job);
-        let root = VolumeId::root_of(source);
-        let (part, saved) =
-            (prepared.world().vm_snapshots.status(whole).unwrap().parts[&root], prepared.contents(root));
-        for steps in [0, 2, 4] {
-            let mut cloud = prepared.clone();
-            let (clone, cloning) =
-                cloud.request_vm(location, false, serde_json::json!({"cloning_from": whole}));
-            let (_, creating) = cloud.create_volume(VolumeOrigin::Snapshot(part), location, None);
-            let making = cloud.make_template(part, SnapshotCommand::MakeTemplate);
-            (0..steps).for_each(|_| _ = cloud.step());
-            let expunging = cloud.submit(source, &EXPUNGE);
-            [cloning, creating, making, expunging].into_iter().for_each(|job| cloud.complete(job));
-            assert_eq!((volumes(&cloud, clone).len(), cloud.contents(VolumeId::root_of(clone))), (2, saved));
-            assert!(cloud.world().vm_snapshots.is_empty() && !cloud.world().vms.contains_key(&source));
-        }
+fn source_of_an_unfinished_copy_cannot_be_deleted() {
+    let mut prepared = Cloud::new(0);
+    let source = prepared.deploy_with_volumes(&[KINDS[0], KINDS[1]]);
+    prepared.run(source, &STOP);
+    let (whole, job) = prepared.snapshot_vm(source);
+    prepared.complete(job);
+    let (root, data) = (VolumeId::root_of(source), volumes(&prepared, source)[1].1);
+    let part = prepared.world().vm_snapshots.status(whole).unwrap().parts[&root];
+    prepared.caller.1 = Some("ada".into());
+    let of_snapshot: [&dyn Fn(&mut Cloud) -> JobId; 3] = [
+        &|cloud| cloud.clone_vm(whole, KINDS[0]).1,
+        &|cloud| cloud.create_volume(VolumeOrigin::Snapshot(part), KINDS[0], None).1,
+        &|cloud| cloud.make_template(part, SnapshotCommand::MakeTemplate),
+    ];
+    let of_root: [&dyn Fn(&mut Cloud) -> JobId; 3] =
+        [&|cloud| cloud.snapshot(root).1, &|cloud| cloud.extract(root), &|cloud| {
+            cloud.make_template(root, VolumeCommand::MakeTemplate)
+        }];
+    for copy in of_snapshot.iter().chain(&of_root) {
+        let mut cloud = prepared.clone();
+        let (copying, expunging) = (copy(&mut cloud), cloud.submit(source, &EXPUNGE));
+        cloud.complete(copying);
+        assert!(cloud.failure(expunging).unwrap().text.contains("when that job has finished"));
+        cloud.run(source, &EXPUNGE);
     }
+    for copy in of_snapshot {
+        let mut cloud = prepared.clone();
+        let (copying, deleting) = (copy(&mut cloud), cloud.submit(whole, &VmSnapshotCommand::Delete));
+        while cloud.world().jobs[&copying].outcome.is_none() {
+            cloud.agents.values_mut().for_each(|agent| agent.fails = true);
+            cloud.step();
+        }
+        cloud.settle();
+        assert!(cloud.failure(deleting).unwrap().text.contains("a copy of it has failed"));
+        cloud.run(whole, &VmSnapshotCommand::Delete);
+    }
+    let (_, cloning) = prepared.clone_vm(whole, KINDS[0]);
+    let detaching = prepared.submit(data, &VolumeCommand::Detach);
+    prepared.complete(cloning);
+    assert!(prepared.failure(detaching).unwrap().text.contains("being cloned"));
 }
 
 #[test]

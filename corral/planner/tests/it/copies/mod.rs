@@ -11,6 +11,7 @@ mod clones;
 mod cloud;
 mod faults;
 mod hardware_profiles;
+mod multi_step;
 mod policies;
 mod quotas;
 mod repeated_snapshots;
