@@ -43,7 +43,7 @@ const DIALOG_WAIT = 2000;
  * @param {Request} request
  */
 export async function perform(name, parameters, { title, done, next }) {
-  const job = finish(await command(name, parameters)).finally(refresh);
+  const job = finish(await command(name, parameters), (warning) => toast(`${title}: ${warning}`, "bad")).finally(refresh);
   refresh();
   const hasEnded = await Promise.race([job.then(() => true), new Promise((resolve) => setTimeout(resolve, DIALOG_WAIT, false))]);
   if (next) location.hash = next;
@@ -81,6 +81,19 @@ export const deletion = (name, row, text, more) => confirmed({
 
 /** Disables an action unless its VM is stopped, and says why. @param {string} label @param {string} state The VM's state. */
 export const needsStop = (label, state) => (state === "Stopped" ? { label } : { label: `${label} (stop the VM first)`, disabled: true });
+
+/**
+ * Adapts an action that needs a stopped VM. The job stops a running VM and starts it again.
+ * @template {Basics & Request} T
+ * @param {string | undefined} state The VM's state, if there is a VM.
+ * @param {T} action
+ * @returns {T}
+ */
+export function restarting(state, action) {
+  if (state !== "Running") return state ? { ...action, ...needsStop(action.label, state) } : action;
+  const text = `${action.text ?? ""} The VM shuts down for the change, and then starts again.`.trim();
+  return { ...action, parameters: { ...action.parameters, corralrestart: true }, text };
+}
 
 /** Leaves out the hidden fields of a form, which keep their defaults and whatever the user typed earlier. @param {Field[]} fields @param {Row} values @returns {Row} */
 export const shownValues = (fields, values) => Object.fromEntries(fields.filter((field) => field.when?.(values) !== false).map(({ name }) => [name, values[name]]));

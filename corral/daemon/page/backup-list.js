@@ -1,6 +1,6 @@
 // Lists of backups, and what can be done with a backup.
 
-import { confirmed, deletion, withForm } from "./actions.js";
+import { confirmed, deletion, restarting, withForm } from "./actions.js";
 import { assign, bootFields, freezeField, repositoryField } from "./backup-fields.js";
 import { choice, networkLabel, options, usableNetworks } from "./choices.js";
 import { filled, list, ownerOf, parseTime } from "./commands.js";
@@ -53,10 +53,11 @@ function backupActions(backup) {
       run: async () => {
         const [current] = await list("listVirtualMachines", { id: backup.virtualmachineid });
         const target = current?.name ?? vm;
-        return confirmed({
+        // A VM in the Error state has lost its disks, and can be restored as it is.
+        return confirmed(restarting(current?.state === "Running" ? "Running" : undefined, {
           label: "Restore", danger: true, command: "restoreBackup", parameters: { id }, title: `Restore ${target}`, done: `Restored ${target}`, typeToConfirm: target,
-          text: `Everything that ${target} has written since ${time} is lost. The VM must be stopped.`,
-        }).run();
+          text: `Everything that ${target} has written since ${time} is lost.`,
+        })).run();
       },
     },
     withForm({

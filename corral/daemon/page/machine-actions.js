@@ -1,6 +1,6 @@
 // What can be done with one VM, or with several.
 
-import { confirmed, immediate, needsStop, perform, withForm } from "./actions.js";
+import { confirmed, immediate, needsStop, perform, restarting, withForm } from "./actions.js";
 import { messageOf } from "./api.js";
 import { choice, imageField, options, sizeFields, sizeParameters, wordOptions } from "./choices.js";
 import { cloning } from "./clone.js";
@@ -134,11 +134,11 @@ export function configurationActions({ id, name, state }) {
       // A display name that the owner has chosen stays.
       convert: async (values) => ({ ...values, displayname: (await record()).displayname === name ? values.name : null }),
     }),
-    withForm({
-      ...ifStopped("Resize"), icon: "cpu", command: "scaleVirtualMachine", parameters: { id }, title: `Resize ${name}`, done: `Resized ${name}`,
+    withForm(restarting(state, {
+      label: "Resize", icon: "cpu", command: "scaleVirtualMachine", parameters: { id }, title: `Resize ${name}`, done: `Resized ${name}`,
       fields: async () => sizeFields(await record()),
       convert: sizeParameters,
-    }),
+    })),
     withForm({
       ...ifStopped("Reset SSH keys"), icon: "key", command: "resetSSHKeyForVirtualMachine", parameters: { id }, title: `Reset the SSH keys of ${name}`,
       done: `Reset the SSH keys of ${name}`, text: "cloud-init replaces the keys at the next start.",

@@ -1,6 +1,6 @@
 // The page with all VMs, and the page of one VM.
 
-import { actionButtons, actionMenu, confirmed, deletion, needsStop, withForm } from "./actions.js";
+import { actionButtons, actionMenu, confirmed, deletion, restarting, withForm } from "./actions.js";
 import { eventList, timeline } from "./activity.js";
 import { get, statusOf } from "./api.js";
 import { machineBackups } from "./backups.js";
@@ -104,10 +104,10 @@ function snapshots(id) {
       { title: "State", narrow: "aside", value: (row) => row.state, cell: (row) => explainedState(row.state, row.corralreason) },
       { ...timeColumn(), narrow: "line" },
       actionColumn((row) => [
-        confirmed({
-          ...needsStop("Revert", state), icon: "undo", danger: true, command: "revertToVMSnapshot", parameters: { vmsnapshotid: row.id }, title: `Revert to ${row.displayname}`,
+        confirmed(restarting(state, {
+          label: "Revert", icon: "undo", danger: true, command: "revertToVMSnapshot", parameters: { vmsnapshotid: row.id }, title: `Revert to ${row.displayname}`,
           done: `Reverted to ${row.displayname}`, text: "The VM loses everything that it has written since the snapshot. You can undo that while the replaced disks are kept.",
-        }),
+        })),
         deletion("deleteVMSnapshot", { name: row.displayname }, "The snapshot is deleted permanently.", { parameters: { vmsnapshotid: row.id } }),
       ], (row) => row.displayname),
     ],

@@ -1,6 +1,6 @@
 // The storage page: volumes, their snapshots, and pools.
 
-import { confirmed, deletion, immediate, needsStop, withForm } from "./actions.js";
+import { confirmed, deletion, immediate, restarting, withForm } from "./actions.js";
 import { first, may, me, ownerOf } from "./commands.js";
 import { explainedState, mib, space } from "./labels.js";
 import { actionColumn, commandList, ownerColumn, timeColumn } from "./lists.js";
@@ -25,11 +25,10 @@ function snapshotActions(snapshot) {
   return [
     withForm({ ...copy, label: "Create volume", icon: "volume", command: "createVolume", title: `New volume from ${name}`, done: "Created the volume" }),
     withForm({ ...copy, label: "Create image", icon: "image", command: "createTemplate", title: `New image from ${name}`, done: "Created the image" }),
-    confirmed({
+    confirmed(restarting(snapshot.revertable ? snapshot.vmstate : undefined, {
       label: "Revert", icon: "undo", danger: true, disabled: !snapshot.revertable, command: "revertSnapshot", parameters: { id }, title: `Revert to ${name}`, done: `Reverted to ${name}`,
-      ...snapshot.revertable && snapshot.vmstate && needsStop("Revert", snapshot.vmstate),
       text: `Everything that was written to ${snapshot.volumename} since the snapshot is lost.`,
-    }),
+    })),
     deletion("deleteSnapshot", snapshot, "The snapshot is deleted permanently."),
   ];
 }

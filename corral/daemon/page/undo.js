@@ -1,6 +1,6 @@
 // The reverts and restores whose replaced disks can be brought back.
 
-import { confirmed, needsStop } from "./actions.js";
+import { confirmed, restarting } from "./actions.js";
 import { bytes } from "./format.js";
 import { actionColumn, commandList, timeColumn } from "./lists.js";
 import { ANY_OWNER } from "./scope.js";
@@ -22,9 +22,9 @@ export const replacedDisks = (id, state) => commandList({
     { title: "Volumes", narrow: "line", value: volumeNames },
     { title: "Size", kind: "number", value: (row) => row.size, cell: (row) => bytes(row.size) },
     { ...timeColumn("Replaced"), narrow: "line" },
-    actionColumn((row) => [confirmed({
-      ...needsStop("Undo", state()), icon: "undo", danger: true, command: "restoreReplacedDisks", parameters: { id: row.id }, title: `Undo the ${row.operation}`,
+    actionColumn((row) => [confirmed(restarting(state(), {
+      label: "Undo", icon: "undo", danger: true, command: "restoreReplacedDisks", parameters: { id: row.id }, title: `Undo the ${row.operation}`,
       done: `Undid the ${row.operation}`, text: `The disks from before the ${row.operation} replace the current disks of ${volumeNames(row)}.`,
-    })], (row) => `the ${row.operation}`),
+    }))], (row) => `the ${row.operation}`),
   ],
 });

@@ -254,11 +254,13 @@ export async function nicsAndSnapshots(user, cloud) {
   await cloud.run("updateVirtualMachine", { id, name: "worker-6", displayname: "worker-6" });
   await cloud.cli("start", "worker-6");
   await user.main.getByRole("button", { name: "Reboot" }).waitFor();
-  for (const [menu, name] of [["Actions for before", "Revert"], ["Actions for the undo", "Undo"], ["More", "Rename"]]) {
-    await user.press(menu);
-    await user.page.getByRole("menuitem", { name: `${name} (stop the VM first)`, disabled: true }).waitFor();
-    await user.page.keyboard.press("Escape");
-  }
+  await user.press("More");
+  await user.page.getByRole("menuitem", { name: "Rename (stop the VM first)", disabled: true }).waitFor();
+  await user.page.keyboard.press("Escape");
+  await user.choose("after", "Revert");
+  await user.submit("Revert");
+  await user.sees("Reverted to after");
+  await cloud.vm("worker-6", "Running");
   await cloud.cli("stop", "worker-6");
   await user.choose("after", "Delete");
   await user.submit("Delete");

@@ -42,11 +42,11 @@ export async function volumes(user, cloud) {
   await user.row("nightly").getByText("Ready").waitFor();
   await user.check("snapshots");
   await cloud.cli("volume", "attach", "orders", "db-1");
-  await until("Revert is disabled", async () => {
-    await user.press("Actions for nightly");
-    const count = await user.page.getByRole("menuitem", { name: "Revert (stop the VM first)", disabled: true }).count();
+  await until("Revert announces the restart", async () => {
+    await user.choose("nightly", "Revert");
+    const text = await user.page.getByRole("dialog").innerText();
     await user.page.keyboard.press("Escape");
-    return count > 0;
+    return text.includes("The VM shuts down for the change");
   });
   await cloud.cli("volume", "detach", "orders");
   await user.choose("nightly", "Revert");
