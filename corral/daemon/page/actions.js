@@ -63,7 +63,8 @@ export const confirmed = (action) => ({
     text: action.text,
     confirm: action.submit ?? action.label,
     danger: action.danger,
-    typeToConfirm: action.typeToConfirm,
+    // A stored name can have spaces at its ends, which the dialog cannot show.
+    typeToConfirm: action.typeToConfirm?.trim(),
     run: () => perform(action.command, action.parameters, action),
   }),
 });

@@ -38,7 +38,9 @@ function askForLogin(problem) {
       event.preventDefault();
       note.textContent = "";
       try {
-        await logIn(user.value.trim(), password.value, domain.value.trim());
+        const attempt = (/** @type {string} */ name) => logIn(name, password.value, domain.value.trim());
+        // A space at an end is usually a slip, but a stored name can have one.
+        await attempt(user.value.trim()).catch((error) => (user.value === user.value.trim() ? Promise.reject(error) : attempt(user.value)));
         document.body.replaceChildren();
         resolve();
       } catch (error) {

@@ -49,7 +49,7 @@ export const offeringSize = (offering) => size(offering.cpunumber, offering.memo
 export const space = (used, total) => (total ? meter(used / total, `${mib(used)} of ${mib(total)}`) : mib(used));
 
 /** A link to a resource's page. @param {string} page @param {string | undefined} id @param {string | undefined} name */
-export const link = (page, id, name) => (id ? h("a", { href: `#/${page}/${id}` }, name ?? id) : "–");
+export const link = (page, id, name) => (id ? h("a", { href: `#/${page}/${id}` }, name?.trim() ? name : id) : "–");
 
 /** The project or the account that owns a resource. @param {Row} row */
 export const ownerLabel = ({ projectid, project, account }) => (projectid ? [h("a", { class: "in-text", href: `#/projects/${projectid}` }, project), " ", badge("Project")] : account ?? "–");

@@ -82,13 +82,16 @@ export function sparkline(values) {
     h("path", { class: "area", d: line && `${line}V30H0z` }), h("path", { d: line }));
 }
 
+/** A name of only spaces would give an invisible link. @param {Child} name */
+const isBlank = (name) => typeof name === "string" && /^\s+$/.test(name);
+
 /**
  * A name, with its ID or address in small print below it.
  * @param {Child} name
  * @param {{href?: string | null, detail?: Child, mono?: boolean}} [options]
  */
 export const named = (name, { href, detail, mono } = {}) => h("span", { class: "named" },
-  h("span", { class: mono ? "named-name mono" : "named-name" }, rowLink(href, name)), detail && h("span", { class: "named-detail" }, detail));
+  h("span", { class: mono ? "named-name mono" : "named-name" }, rowLink(href, isBlank(name) ? JSON.stringify(name) : name)), detail && h("span", { class: "named-detail" }, detail));
 
 /** @param {(readonly Child[] | null | false | undefined)[]} pairs Each is a label and a value. */
 export const facts = (pairs) => h("dl", { class: "facts" }, pairs.map((pair) => pair && h("div", null, h("dt", null, pair[0]), h("dd", null, pair[1] ?? "–"))));
