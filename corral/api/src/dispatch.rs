@@ -74,10 +74,11 @@ pub(crate) async fn run<R>(
 async fn execute(
     api: &Api,
     caller: Caller,
-    command: &Command,
-    parameters: &Parameters,
+    command: &'static Command,
+    sent: &Parameters,
 ) -> Result<Answer, ApiError> {
-    command::check(command, parameters, &api.cache.world(), caller)?;
+    let parsed = command::parse(command, sent, &api.cache.world(), caller)?;
+    let Some(parameters) = &parsed else { return Ok(Answer::default()) };
     let may_change = matches!(command.action, Action::Change(_) | Action::Wait(_));
     let acting = may_change.then(|| Arc::new(summary::acting(command, caller, parameters)));
     let api = &Api { acting: acting.clone(), ..api.clone() };
@@ -89,7 +90,7 @@ async fn execute(
                 None => parameters,
             };
             let _turn = if command.is_serialized { Some(api.wait_for_turn().await?) } else { None };
-            retry::change_once(api, caller, command.name, parameters, |world| {
+            retry::change_once(api, caller, command.name, sent, |world| {
                 plan(&Request::new(api, world, caller, prepared))
             })
             .await
@@ -110,9 +111,7 @@ async fn execute(
     if command.all_parameters().any(|parameter| parameter.excludes_all_rows(parameters)) {
         return Ok(Answer::default());
     }
-    if parameters.flag(COUNT_ONLY.name, false)
-        && command.all_parameters().any(|parameter| parameter.name == COUNT_ONLY.name)
-    {
+    if parameters.declares(COUNT_ONLY.name) && parameters.flag(COUNT_ONLY.name, false) {
         answer.keep_only_count();
     }
     Ok(answer)

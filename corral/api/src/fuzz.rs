@@ -157,7 +157,7 @@ pub(crate) fn caller(role: Role) -> Caller {
     }
 }
 
-fn run(world: &mut World, role: Role, command: &Command, values: &mut dyn Iterator<Item = &[u8]>) {
+fn run(world: &mut World, role: Role, command: &'static Command, values: &mut dyn Iterator<Item = &[u8]>) {
     let mut ids = vec![ID.to_string(), corral_model::DomainId::ROOT.to_string()];
     ids.extend(world.vms.keys().map(ToString::to_string).chain(world.jobs.keys().map(ToString::to_string)));
     ids.extend(world.nets.values().flat_map(|network| network.rules.keys()).map(ToString::to_string));
@@ -176,7 +176,9 @@ fn run(world: &mut World, role: Role, command: &Command, values: &mut dyn Iterat
     pairs.extend(values.flat_map(|form| form_urlencoded::parse(form).into_owned()));
     // Drop password parameters, because password hashing is deliberately slow and would stall the fuzzer.
     pairs.retain(|(name, _)| !name.to_lowercase().contains("password"));
-    let parameters = Parameters::new(&pairs);
+    let Ok(Some(parameters)) = command::parse(command, &Parameters::new(&pairs), world, caller(role)) else {
+        return;
+    };
     let sealer = &corral_store::Sealer::new("key");
     let request = Request {
         host: None,
@@ -188,30 +190,25 @@ fn run(world: &mut World, role: Role, command: &Command, values: &mut dyn Iterat
         label: command.label(),
     };
     let mut transaction = Transaction::default();
-    let answer =
-        command::check(command, &parameters, world, caller(role)).and_then(|()| match command.action {
-            Action::Read(read) => read(&request),
-            Action::Change(plan) => plan(&request).map(|change| {
-                let (acting, written) =
-                    (summary::acting(command, caller(role), &parameters), written_by(&change.transaction));
-                let events = audit::events(
-                    &acting,
-                    (request.world, &written),
-                    (&change.transaction, &change.answer),
-                    0,
-                );
-                let is_changed =
-                    change.transaction.writes.iter().any(|write| !matches!(write, Write::Check { .. }));
-                assert!(
-                    !is_changed || !events.is_empty() || command.name == "updateVirtualMachine",
-                    "{} has no event",
-                    command.name
-                );
-                transaction = audit::with_events(request.world, change.transaction, events);
-                change.answer
-            }),
-            Action::Wait(_) | Action::EmptyList => Ok(Answer::default()),
-        });
+    let answer = match command.action {
+        Action::Read(read) => read(&request),
+        Action::Change(plan) => plan(&request).map(|change| {
+            let (acting, written) =
+                (summary::acting(command, caller(role), &parameters), written_by(&change.transaction));
+            let events =
+                audit::events(&acting, (request.world, &written), (&change.transaction, &change.answer), 0);
+            let is_changed =
+                change.transaction.writes.iter().any(|write| !matches!(write, Write::Check { .. }));
+            assert!(
+                !is_changed || !events.is_empty() || command.name == "updateVirtualMachine",
+                "{} has no event",
+                command.name
+            );
+            transaction = audit::with_events(request.world, change.transaction, events);
+            change.answer
+        }),
+        Action::Wait(_) | Action::EmptyList => Ok(Answer::default()),
+    };
     if let Ok(answer) = &answer {
         check_declared(command, answer);
     }

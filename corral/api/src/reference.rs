@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use corral_model::Role;
 
-use crate::command::{Action, Command, Fixed, Ignored, OWNERS, PAGE, Parameter, Unsupported};
+use crate::command::{Action, Command, Empty, Fixed, Ignored, OWNERS, PAGE, Parameter, Unsupported};
 use crate::dispatch::all_commands;
 
 const HEAD: &str = "# API commands
@@ -13,8 +13,8 @@ This page is generated from the declarations of the commands. [CloudStack API](.
 `corral api listApis name=COMMAND` lists a command's response fields.
 
 Each entry names the lowest role that may call the command, its event, and the type of its response in the crate `corral-responses`.
-Required parameters are **bold**. Omitting a parameter marked with † can widen the change, and an empty value is then refused.
-The mark ‡ means the same, except that an empty value can count as omitted.
+Required parameters are **bold**. Omitting a parameter marked with † can widen the change, so a misspelling of it is refused.
+An empty value is refused, except as listed under [Empty values](#empty-values).
 
 | Term | Meaning |
 |---|---|
@@ -63,11 +63,7 @@ fn parameters(command: &Command) -> String {
     }
     let own = own.into_iter().map(|parameter| {
         let bold = if parameter.is_required { "**" } else { "" };
-        let mark = match (parameter.is_narrowing && !command.is_reading, parameter.may_be_empty) {
-            (false, _) => "",
-            (true, false) => "†",
-            (true, true) => "‡",
-        };
+        let mark = if parameter.is_narrowing && !command.is_reading { "†" } else { "" };
         format!("{bold}`{}`{bold}{mark}", parameter.name)
     });
     own.chain(groups).collect::<Vec<_>>().join(", ")
@@ -87,6 +83,48 @@ fn restrictions(command: &Command) -> impl Iterator<Item = String> {
         names.entry("Matches nothing".into()).or_default().push(parameter.name);
     }
     names.into_iter().map(|(treatment, names)| format!("{treatment}: {}", code_list(names)))
+}
+
+/// Returns a table of the exceptions for empty values. A parameter lists its commands only if the exception does not hold
+/// for all commands of their kind in which it is optional.
+fn empty_values(commands: &[&Command]) -> String {
+    let mut uses: BTreeMap<(bool, &str), BTreeMap<Empty, Vec<&str>>> = BTreeMap::new();
+    for command in commands {
+        for parameter in command.all_parameters().filter(|it| !it.is_required) {
+            let of_name = uses.entry((command.is_reading, parameter.name)).or_default();
+            of_name.entry(command.if_empty(parameter)).or_default().push(command.name);
+        }
+    }
+    let mut rows: BTreeMap<(bool, Empty), Vec<String>> = BTreeMap::new();
+    for (&(is_reading, name), rules) in &uses {
+        for (&rule, commands) in rules {
+            let others =
+                rules.iter().filter(|(other, _)| **other != rule).flat_map(|(_, names)| names.clone());
+            let others: Vec<_> = others.collect();
+            rows.entry((is_reading, rule)).or_default().push(match others.len() {
+                0 => format!("`{name}`"),
+                count if count < commands.len() => format!("`{name}` except in {}", code_list(others)),
+                _ => format!("`{name}` in {}", code_list(commands.clone())),
+            });
+        }
+    }
+    let mut table = String::from(
+        "\n## Empty values\n\n| Commands | Optional parameters | An empty value | Reason |\n|---|---|---|---|\n",
+    );
+    for ((is_reading, rule), names) in rows {
+        let (effect, reason) = match rule {
+            Empty::Refused => continue,
+            Empty::Omitted(reason) => ("Counts as omitted".into(), reason),
+            Empty::FieldsOmitted(fields, reason) => {
+                (format!("Counts as omitted in the fields {}", code_list(fields.iter().copied())), reason)
+            }
+            Empty::Clears(reason) => ("Clears the setting".into(), reason),
+            Empty::MatchesNothing(reason) => ("Matches nothing".into(), reason),
+        };
+        let kind = if is_reading { "Lists" } else { "Changes" };
+        table += &format!("| {kind} | {} | {effect} | {reason} |\n", names.join("; "));
+    }
+    table
 }
 
 /// Returns a table with each description once. Only the less common meanings of a name list their commands.
@@ -117,9 +155,10 @@ fn api_commands_page_is_up_to_date() {
     let (empty, commands): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|command| matches!(command.action, Action::EmptyList));
     let page = format!(
-        "{HEAD}{}\n## Empty lists\n\nCorral has no resources of these kinds: {}.\n{}",
+        "{HEAD}{}\n## Empty lists\n\nCorral has no resources of these kinds: {}.\n{}{}",
         commands.iter().copied().map(entry).collect::<String>(),
         code_list(empty.iter().map(|command| command.name)),
+        empty_values(&commands),
         descriptions(&commands),
     );
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/corral/reference/api-commands.md");

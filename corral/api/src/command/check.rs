@@ -19,7 +19,7 @@ const HARMLESS: &[&str] = &["command", "exclude", "filter", "listall", "page", "
 const OWN_PREFIX: &str = "corral";
 
 /// Fails if the request lacks a parameter, or has one that the command cannot honour.
-pub(crate) fn check(
+pub(super) fn check(
     command: &Command,
     parameters: &Parameters,
     world: &World,
@@ -37,16 +37,11 @@ pub(crate) fn check(
         }
     }
     if command.is_reading {
-        // A script whose lookup has failed would otherwise go on to delete all rows. There is only one zone.
-        let selects = |it: &&Parameter| it.kind == Kind::Id && it.name != "zoneid";
-        return command
-            .all_parameters()
-            .filter(selects)
-            .try_for_each(|it| parameters.reject_empty(&[it.name]));
+        return Ok(());
     }
     let request = Circumstances { command: command.name, parameters, world, caller };
     reject_unknown(command, request)?;
-    command.all_parameters().try_for_each(|parameter| check_value(parameter, request))?;
+    command.all_parameters().try_for_each(|parameter| check_value(parameter, parameters))?;
     retry::check(command, parameters)
 }
 
@@ -120,12 +115,9 @@ fn names_a_resource(command: &Command) -> bool {
     command.all_parameters().any(|parameter| parameter.is_required && is_resource(parameter))
 }
 
-fn check_value(parameter: &Parameter, request: Circumstances<'_>) -> Result<(), ApiError> {
-    let (name, parameters) = (parameter.name, request.parameters);
+fn check_value(parameter: &Parameter, parameters: &Parameters) -> Result<(), ApiError> {
+    let name = parameter.name;
     let is_own_flag = parameter.kind == Kind::Flag && name.starts_with(OWN_PREFIX);
-    if is_own_flag || !parameter.may_be_empty && parameters.has(name) && request.could_restrict(parameter) {
-        parameters.reject_empty(&[name])?;
-    }
     // Only the last value would count. A list or a map would silently lose items.
     if parameter.is_narrowing || matches!(parameter.kind, Kind::Flag | Kind::List | Kind::Map) {
         parameters.reject_ambiguous(name)?;

@@ -192,6 +192,10 @@ impl Command {
         caller.role >= self.role && (!caller.is_read_only || self.is_reading && !self.is_granting)
     }
 
+    pub(crate) fn is_list(&self) -> bool {
+        self.name.starts_with("list") || self.name.starts_with("find")
+    }
+
     pub(crate) const fn only_for(mut self, role: Role) -> Self {
         self.role = role;
         self

@@ -1,5 +1,5 @@
-//! Decides whether a mistake in a request can widen its effect. Earlier releases and CloudStack ignore such mistakes, so
-//! a request is refused only if a restriction that its sender may have meant would be lost.
+//! Decides whether an unknown parameter may be a misspelt one whose omission widens the change. Real clients send
+//! parameters that CloudStack does not define, so a request is refused only if a restriction would be lost.
 
 use corral_model::{MacAddress, NetworkId, Role, World};
 use uuid::Uuid;
@@ -28,7 +28,7 @@ pub(super) struct Circumstances<'a> {
 
 impl Circumstances<'_> {
     /// Returns whether a value for `parameter` could restrict this request.
-    pub(super) fn could_restrict(self, parameter: &Parameter) -> bool {
+    fn could_restrict(self, parameter: &Parameter) -> bool {
         let Self { command, parameters, world, caller } = self;
         let has_protocol = |names: &[&str]| {
             let given = parameters.list("protocol");

@@ -46,6 +46,20 @@ impl Kind {
     }
 }
 
+/// The treatment of an empty value. Each exception has its reason, which the API reference shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Empty {
+    Refused,
+    /// The request runs without the parameter. In a map, any field may be empty.
+    Omitted(&'static str),
+    /// The named fields of a map's rows count as omitted. The map and its other fields must not be empty.
+    FieldsOmitted(&'static [&'static str], &'static str),
+    /// The change removes the stored value.
+    Clears(&'static str),
+    /// A list has no rows, and a change affects no resource.
+    MatchesNothing(&'static str),
+}
+
 /// A command parameter, as reported by `listApis`.
 pub(crate) struct Parameter {
     pub(crate) name: &'static str,
@@ -53,8 +67,10 @@ pub(crate) struct Parameter {
     pub(crate) is_required: bool,
     /// Whether a request without the parameter changes more resources, or leaves them more exposed.
     pub(crate) is_narrowing: bool,
-    /// Whether an empty value counts as omitted although the parameter narrows.
-    pub(crate) may_be_empty: bool,
+    /// The exception for an empty value. Read it with `Command::if_empty`.
+    pub(super) empty: Option<Empty>,
+    /// Whether the value becomes a resource's name, if the parameter's own name does not decide that.
+    pub(super) is_new_name: Option<bool>,
     /// Whether the parameter is a flag whose value `false` widens the change.
     pub(crate) is_protecting: bool,
     description: Option<&'static str>,
@@ -80,17 +96,53 @@ impl Parameter {
         self
     }
 
-    /// Declares that omitting the parameter widens a change, as omitting a rule's ports opens all of them. An empty
-    /// value is then refused, because it usually comes from an unset variable in a script.
+    /// Declares that omitting the parameter widens a change, as omitting a rule's ports opens all of them. An unknown
+    /// parameter that may stand for it is then refused. The test in `widening` fails if this mark is missing.
     pub(crate) const fn narrows(mut self) -> Self {
         self.is_narrowing = true;
         self
     }
 
-    /// Like [`narrows`](Self::narrows), for a parameter that real clients send empty to select the wider change.
-    pub(crate) const fn narrows_unless_empty(mut self) -> Self {
-        self.may_be_empty = true;
-        self.narrows()
+    /// Declares that an empty value counts as omitted, instead of being refused. `reason` names the client that needs it.
+    pub(crate) const fn empty_is_omitted(mut self, reason: &'static str) -> Self {
+        self.empty = Some(Empty::Omitted(reason));
+        self
+    }
+
+    /// Like [`empty_is_omitted`](Self::empty_is_omitted), for some lower-case `fields` of a map's rows.
+    pub(crate) const fn empty_fields_are_omitted(
+        mut self,
+        fields: &'static [&'static str],
+        reason: &'static str,
+    ) -> Self {
+        self.empty = Some(Empty::FieldsOmitted(fields, reason));
+        self
+    }
+
+    /// Declares that an empty value removes the stored one. The handler finds that the request `has` the parameter, but
+    /// reads no value.
+    pub(crate) const fn empty_clears(mut self, reason: &'static str) -> Self {
+        self.empty = Some(Empty::Clears(reason));
+        self
+    }
+
+    /// Declares that an empty value selects no resource. A list then has no rows, and the handler of a change reads no
+    /// items.
+    pub(crate) const fn empty_matches_nothing(mut self, reason: &'static str) -> Self {
+        self.empty = Some(Empty::MatchesNothing(reason));
+        self
+    }
+
+    /// Declares that a parameter such as `name` refers to something that exists, whose name may have spaces at its ends.
+    pub(crate) const fn names_existing(mut self) -> Self {
+        self.is_new_name = Some(false);
+        self
+    }
+
+    /// Declares that the value becomes a resource's name, and so is checked like that of `name`.
+    pub(crate) const fn names_new(mut self) -> Self {
+        self.is_new_name = Some(true);
+        self
     }
 
     /// Declares that `false` widens the change. A value such as `yes` is then refused, because it would be read as false.
@@ -147,7 +199,8 @@ pub(crate) const fn parameter(name: &'static str, kind: Kind) -> Parameter {
         kind,
         is_required: false,
         is_narrowing: false,
-        may_be_empty: false,
+        empty: None,
+        is_new_name: None,
         is_protecting: false,
         description: None,
         rows: Rows::Vary,

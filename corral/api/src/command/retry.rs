@@ -18,7 +18,7 @@ use crate::change::{Change, ENSEMBLE_UNREACHABLE, WRITE_TIMEOUT};
 use crate::context::api::Api;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::parameters::Parameters;
+use crate::parameters::{Parameters, empty_error};
 use crate::time::now_ms;
 
 /// The parameter that holds the request ID.
@@ -39,7 +39,9 @@ struct FirstAttempt {
 
 /// Fails if the request has a request ID that its command cannot honour.
 pub(super) fn check(command: &Command, parameters: &Parameters) -> Result<(), ApiError> {
-    parameters.reject_empty(&[PARAMETER])?;
+    if parameters.has(PARAMETER) && parameters.list(PARAMETER).iter().all(|item| item.is_empty()) {
+        return Err(empty_error(PARAMETER));
+    }
     let is_repeatable = matches!(command.action, Action::Change(_)) && !command.is_granting;
     if is_repeatable || parameters.text(PARAMETER)?.is_none() {
         return Ok(());

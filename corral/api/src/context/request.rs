@@ -197,12 +197,16 @@ impl<'a> Request<'a> {
 
     /// Returns whether the request has `account` or `projectid`.
     pub(crate) fn names_owner(&self) -> bool {
-        self.parameters.is_set("account") || self.parameters.is_set("projectid")
+        self.parameters.is_set("account") || self.has_project()
+    }
+
+    fn has_project(&self) -> bool {
+        self.parameters.declares("projectid") && self.parameters.is_set("projectid")
     }
 
     /// Returns whether the request has `projectid`. Fails if it also has `account`.
     pub(crate) fn names_project(&self) -> Result<bool, ApiError> {
-        match (self.parameters.is_set("projectid"), self.parameters.is_set("account")) {
+        match (self.has_project(), self.parameters.is_set("account")) {
             (true, true) => Err(ApiError::parameter("account and projectid are mutually exclusive")),
             (has_project, _) => Ok(has_project),
         }
@@ -276,7 +280,7 @@ impl<'a> Request<'a> {
         {
             return Err(ApiError::no_such("domainid", domain));
         }
-        let names_one = ids.iter().any(|name| parameters.has(name));
+        let names_one = ids.iter().any(|name| parameters.declares(name) && parameters.has(name));
         let (has_project, lists_all) = (self.names_project()?, parameters.flag("listall", false));
         let has_all_projects = parameters.text("projectid")? == Some(ALL_PROJECTS);
         let shown = match (parameters.text("account")?, domain) {
@@ -295,7 +299,7 @@ impl<'a> Request<'a> {
             caller: self.caller,
             shown,
             has_accounts: !has_all_projects || lists_all,
-            has_projects: has_project || ids.iter().any(|name| parameters.is_set(name)),
+            has_projects: has_project || names_one,
         })
     }
 }

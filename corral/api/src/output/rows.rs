@@ -24,7 +24,7 @@ pub(crate) fn filtered(
     parameters: &Parameters,
 ) -> Result<Answer, ApiError> {
     let page = Page::from_parameters(parameters)?;
-    let (id, ids, name) = (parameters.text("id")?, parameters.list("ids"), parameters.name_filter("name")?);
+    let (id, ids, name) = (parameters.text("id")?, parameters.list("ids"), parameters.text("name")?);
     search(&mut rows, parameters, &["name", "displayname", "displaytext", "state"])?;
     if id.is_some() || !ids.is_empty() {
         keep_if(&mut rows, parameters, |row| {
@@ -78,7 +78,7 @@ impl<'a> CommonFilter<'a> {
         Ok(Self {
             id: parameters.text("id")?,
             ids: parameters.list("ids"),
-            name: parameters.name_filter("name")?,
+            name: parameters.text("name")?,
             keyword: parameters.text("keyword")?.map(str::to_lowercase),
             state: None,
         })
@@ -156,7 +156,7 @@ pub(crate) fn search(
 /// rows whose field of the same name equals the parameter's value.
 pub(crate) fn keep(rows: &mut Vec<Row<'_>>, parameters: &Parameters, names: &[&str]) -> Result<(), ApiError> {
     for name in names {
-        let wanted = if *name == "ipaddress" { parameters.name_filter(name) } else { parameters.text(name) };
+        let wanted = parameters.text(name);
         if let Some(wanted) = wanted? {
             keep_if(rows, parameters, |row| match row.field(name) {
                 Value::String(text) => is_same_text(text, wanted),
@@ -173,7 +173,9 @@ pub(crate) fn keep(rows: &mut Vec<Row<'_>>, parameters: &Parameters, names: &[&s
 /// whole day, and a time without seconds the whole minute. A time without an offset is in UTC.
 pub(crate) fn period(parameters: &Parameters) -> Result<RangeInclusive<i64>, ApiError> {
     let bound = |name, [time_of_day, seconds]: [&str; 2], open| {
-        let Some(text) = parameters.text(name)?.map(str::trim) else { return Ok(open) };
+        let Some(text) = parameters.if_declared(name, Parameters::text)?.map(str::trim) else {
+            return Ok(open);
+        };
         let joined = text.replace(' ', "T");
         let forms = [
             text.to_owned(),

@@ -14,6 +14,7 @@ pub(crate) mod schedule;
 pub(crate) mod webhook_input;
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::str::FromStr;
 
 use crate::error::ApiError;
@@ -25,11 +26,35 @@ const TEXT_MAX: usize = 255;
 /// The maximum number of parameters in a request.
 pub(crate) const PARAMETERS_MAX: usize = 1000;
 
-/// The parameters of a request. Names are case-insensitive.
+/// The names that a command's handler may read.
+pub(crate) trait Declaration: Sync {
+    fn command_name(&self) -> &str;
+    fn declares(&self, name: &str) -> bool;
+}
+
+impl fmt::Debug for dyn Declaration {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(self.command_name())
+    }
+}
+
+/// Whether a handler gets a parameter that the client has sent.
+pub(crate) enum Treatment {
+    Keep,
+    Omit,
+}
+
+/// The parameters of a request. Names are case-insensitive. A handler gets them from `command::parse`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Parameters {
-    /// The parameter values, keyed by lower-case parameter name.
+    /// The parameters that have a value, keyed by lower-case name.
     values: BTreeMap<String, RawParameter>,
+    /// The parameters that are present without a value. A handler gets only those that clear or select nothing.
+    empty: BTreeMap<String, RawParameter>,
+    /// The lower-case names of the empty parameters that count as omitted.
+    omitted: Vec<String>,
+    /// The declaration that has selected these parameters. It is `None` before that, and for those that Corral builds.
+    declaration: Option<&'static dyn Declaration>,
     /// The scheme and host at which the client reached the API, such as `http://127.0.0.1:8090`.
     origin: String,
     list_limit: ListLimit,
@@ -55,14 +80,62 @@ impl Parameters {
                 values.get(&key).is_some_and(|earlier| earlier.is_ambiguous || earlier.value != *value);
             values.insert(key, RawParameter { name: name.clone(), value: value.clone(), is_ambiguous });
         }
-        Self { values, ..Self::default() }
+        let empty = values.extract_if(.., |_, given| given.value.is_empty()).collect();
+        Self { values, empty, ..Self::default() }
     }
 
-    /// Returns these parameters, with `defaults` for those that are missing or empty.
+    /// Returns the parameters for a handler. `treat` gets each lower-case name and its value.
+    pub(crate) fn declared_by(
+        &self,
+        declaration: &'static dyn Declaration,
+        mut treat: impl FnMut(&str, &str) -> Result<Treatment, ApiError>,
+    ) -> Result<Self, ApiError> {
+        let mut parsed = Self { declaration: Some(declaration), ..self.rebuilt_from(&[]) };
+        for (key, given) in self.values.iter().chain(&self.empty) {
+            match (treat(key, &given.value)?, given.value.is_empty()) {
+                (Treatment::Keep, false) => drop(parsed.values.insert(key.clone(), given.clone())),
+                (Treatment::Keep, true) => drop(parsed.empty.insert(key.clone(), given.clone())),
+                (Treatment::Omit, true) => parsed.omitted.push(key.clone()),
+                (Treatment::Omit, false) => {}
+            }
+        }
+        Ok(parsed)
+    }
+
+    /// Returns other parameters for the same request.
+    fn rebuilt_from(&self, pairs: &[(String, String)]) -> Self {
+        Self { origin: self.origin.clone(), list_limit: self.list_limit.clone(), ..Self::new(pairs) }
+    }
+
+    /// Returns whether the handler may read `name`. Code that commands with different parameters share asks this first.
+    pub(crate) fn declares(&self, name: &str) -> bool {
+        self.declaration.is_none_or(|declaration| declaration.declares(name))
+    }
+
+    /// Reads `name` with an accessor such as [`text`](Self::text), or returns `None` if the command does not declare it.
+    pub(crate) fn if_declared<'a, T>(
+        &'a self,
+        name: &str,
+        read: impl FnOnce(&'a Self, &str) -> Result<Option<T>, ApiError>,
+    ) -> Result<Option<T>, ApiError> {
+        if self.declares(name) { read(self, name) } else { Ok(None) }
+    }
+
+    /// An undeclared parameter never reaches the handler, so reading one would silently ignore what the client sent.
+    fn assert_declared(&self, name: &str) {
+        debug_assert!(self.declares(name), "{:?} reads {name} without declaring it", self.declaration);
+    }
+
+    fn value(&self, name: &str) -> Option<&str> {
+        self.assert_declared(name);
+        self.values.get(name).map(|given| given.value.as_str())
+    }
+
+    /// Returns these parameters, with `defaults` for those that are missing or empty. The result has no declaration,
+    /// because it is passed to the code of another command.
     pub(crate) fn with_defaults(&self, defaults: &[(String, String)]) -> Self {
-        let mut all =
-            Self { origin: self.origin.clone(), list_limit: self.list_limit.clone(), ..Self::new(defaults) };
-        all.values.extend(self.values.clone().into_iter().filter(|(_, given)| !given.value.is_empty()));
+        let mut all = self.rebuilt_from(defaults);
+        all.values.extend(self.values.clone());
         all
     }
 
@@ -86,7 +159,11 @@ impl Parameters {
 
     /// Returns the memory that the names and values use, in bytes.
     pub(crate) fn size(&self) -> usize {
-        self.values.iter().map(|(key, given)| key.len() + given.name.len() + given.value.len()).sum()
+        self.values
+            .iter()
+            .chain(&self.empty)
+            .map(|(key, given)| key.len() + given.name.len() + given.value.len())
+            .sum()
     }
 
     /// Returns the start of the URLs in a response. It is empty if the request did not name a host.
@@ -96,12 +173,19 @@ impl Parameters {
 
     /// Iterates over the lower-case names and the values, in the order of the names.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.values.iter().map(|(name, given)| (name.as_str(), given.value.as_str()))
+        let mut all: Vec<_> = self
+            .values
+            .iter()
+            .chain(&self.empty)
+            .map(|(name, given)| (name.as_str(), given.value.as_str()))
+            .collect();
+        all.sort_unstable();
+        all.into_iter()
     }
 
-    /// Returns whether the request contains the parameter, even with an empty value.
+    /// Returns whether the request contains the parameter, also if it is empty in order to clear a field.
     pub(crate) fn has(&self, name: &str) -> bool {
-        self.values.contains_key(name)
+        self.value(name).is_some() || self.empty.contains_key(name)
     }
 
     /// Returns a text parameter, or `None` if it is missing or empty.
@@ -112,7 +196,7 @@ impl Parameters {
     /// Returns a text parameter, or `None` if it is missing or empty. Fails if it is longer than `max`
     /// characters.
     pub(crate) fn long_text(&self, name: &str, max: usize) -> Result<Option<&str>, ApiError> {
-        match self.values.get(name).map(|given| given.value.as_str()).filter(|value| !value.is_empty()) {
+        match self.value(name) {
             Some(value) if value.chars().count() > max => {
                 let len = value.chars().count();
                 Err(invalid!(name, "has {len} characters; at most {max} are allowed"))
@@ -121,21 +205,13 @@ impl Parameters {
         }
     }
 
-    /// Returns a name by which a list is filtered. As in CloudStack, an empty one counts, and matches nothing. Clients
-    /// delete the first row, also when their variable for the name was not set.
-    pub(crate) fn name_filter(&self, name: &str) -> Result<Option<&str>, ApiError> {
-        Ok(self.text(name)?.or_else(|| self.has(name).then_some("")))
-    }
-
     pub(crate) fn required(&self, name: &str) -> Result<&str, ApiError> {
         self.text(name)?.ok_or_else(|| missing(name))
     }
 
     /// Fails if the parameter is missing or empty. Its length is checked later, when it is read.
     pub(crate) fn require(&self, name: &str) -> Result<(), ApiError> {
-        let is_map = |key: &String| key.strip_prefix(name).is_some_and(|rest| rest.starts_with('['));
-        let has_text = self.values.get(name).is_some_and(|given| !given.value.is_empty());
-        if has_text || self.values.keys().any(is_map) { Ok(()) } else { Err(missing(name)) }
+        if self.is_set(name) { Ok(()) } else { Err(missing(name)) }
     }
 
     /// Parses a parameter, such as a number or a date.
@@ -159,20 +235,18 @@ impl Parameters {
 
     /// Splits a comma-separated parameter. Returns an empty list if it is missing.
     pub(crate) fn list(&self, name: &str) -> Vec<&str> {
-        let value = self.values.get(name).map_or_default(|given| given.value.as_str());
-        value.split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
+        self.value(name).map_or_default(|value| value.split(',').map(str::trim).collect())
     }
 
-    /// Reads a boolean parameter. Any value other than `true` (case-insensitive) is false, but `command::check`
+    /// Reads a boolean parameter. Any value other than `true` (case-insensitive) is false, but `command::parse`
     /// refuses a value such as `yes` where that would widen a change.
     pub(crate) fn flag(&self, name: &str, default: bool) -> bool {
         self.maybe_flag(name).unwrap_or(default)
     }
 
-    /// Like [`flag`](Self::flag), but returns `None` if the parameter is missing or empty.
+    /// Like [`flag`](Self::flag), but returns `None` if the parameter is missing.
     pub(crate) fn maybe_flag(&self, name: &str) -> Option<bool> {
-        let value = self.values.get(name).map(|given| given.value.trim()).filter(|value| !value.is_empty());
-        value.map(|value| value.eq_ignore_ascii_case("true"))
+        self.value(name).map(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 
     /// Reads a map parameter, which clients send in one of two forms: `x[0].key=a&x[0].value=1` or
@@ -193,16 +267,17 @@ impl Parameters {
     }
 
     /// Reads a map parameter whose rows have fixed fields, such as `x[0].networkid=a&x[0].ip=b`. Returns the rows in the
-    /// order of their indexes, with lower-case field names and without empty values.
+    /// order of their indexes, with lower-case field names.
     pub(crate) fn rows(&self, name: &str) -> Result<Vec<BTreeMap<String, &str>>, ApiError> {
-        let rows = self.raw_rows(name)?.into_values().map(|row| {
-            let fields = row.into_iter().filter(|(_, value)| !value.is_empty());
-            fields.map(|(field, value)| (field.to_lowercase(), value)).collect()
-        });
+        let rows = self
+            .raw_rows(name)?
+            .into_values()
+            .map(|row| row.into_iter().map(|(field, value)| (field.to_lowercase(), value)).collect());
         Ok(rows.collect())
     }
 
     fn raw_rows(&self, name: &str) -> Result<BTreeMap<u32, BTreeMap<&str, &str>>, ApiError> {
+        self.assert_declared(name);
         let mut rows: BTreeMap<u32, BTreeMap<&str, &str>> = BTreeMap::new();
         for (key, given) in &self.values {
             if !key.strip_prefix(name).is_some_and(|rest| rest.starts_with('[')) {
@@ -234,9 +309,8 @@ impl Parameters {
 
     /// Returns whether the parameter was sent with a non-empty value, as text or as a map.
     pub(crate) fn is_set(&self, name: &str) -> bool {
-        let is_it =
-            |key: &str| key.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('['));
-        self.values.iter().any(|(key, given)| is_it(key) && !given.value.is_empty())
+        self.assert_declared(name);
+        self.values.keys().any(|key| belongs_to(key, name))
     }
 
     /// Returns whether the parameter is missing or equals `value`, ignoring case. If `value` is `true` or
@@ -250,8 +324,12 @@ impl Parameters {
 
     /// Fails if the parameter, or a field of the map `name`, was sent more than once with different values.
     pub(crate) fn reject_ambiguous(&self, name: &str) -> Result<(), ApiError> {
-        let is_it = |key: &str| key.split('[').next() == Some(name);
-        if self.values.iter().any(|(key, given)| given.is_ambiguous && is_it(key)) {
+        if self
+            .values
+            .iter()
+            .chain(&self.empty)
+            .any(|(key, given)| given.is_ambiguous && belongs_to(key, name))
+        {
             return Err(ApiError::parameter(format_args!(
                 "{name} was sent twice with different values; send it once"
             )));
@@ -259,39 +337,40 @@ impl Parameters {
         Ok(())
     }
 
-    /// Fails if a row of the map `name` has an empty field, or has `required` and a field other than `optional`. Use
+    /// Fails if a row of the map `name` has `required` and a field other than `optional`. Use
     /// this where a row without `optional` selects something else.
     pub(crate) fn check_rows(&self, name: &str, [required, optional]: [&str; 2]) -> Result<(), ApiError> {
-        for (index, row) in self.raw_rows(name)? {
+        for row in self.raw_rows(name)?.into_values() {
             let has_required = row.keys().any(|field| field.eq_ignore_ascii_case(required));
-            for (field, value) in row {
+            for field in row.into_keys() {
                 if has_required && ![required, optional].iter().any(|it| it.eq_ignore_ascii_case(field)) {
                     return Err(invalid!(
                         name,
                         "has no field {field}; its fields are {required} and {optional}"
                     ));
                 }
-                if value.is_empty() {
-                    return Err(ApiError::parameter(format_args!(
-                        "{name}[{index}].{field} is empty; pass a value"
-                    )));
-                }
             }
         }
         Ok(())
     }
 
-    /// Rejects parameters that are present but empty.
-    pub(crate) fn reject_empty(&self, names: &[&str]) -> Result<(), ApiError> {
-        let is_empty = |name: &str| match self.values.get(name) {
-            Some(given) => given.value.chars().all(|it| it == ',' || it.is_whitespace()),
-            None => false,
-        };
-        match names.iter().find(|name| is_empty(name)) {
-            Some(name) => Err(invalid!(name, "is empty; pass a value or omit it")),
-            None => Ok(()),
-        }
+    /// Refuses an empty value, or an empty field of a map, that the declaration counts as omitted. Use this if the
+    /// exception is safe for only some requests.
+    pub(crate) fn reject_empty(&self, name: &str) -> Result<(), ApiError> {
+        self.assert_declared(name);
+        self.omitted.iter().find(|key| belongs_to(key, name)).map_or(Ok(()), |key| Err(empty_error(key)))
     }
+}
+
+/// Returns whether `key` is the parameter `name`, or a field of that map.
+fn belongs_to(key: &str, name: &str) -> bool {
+    key.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('['))
+}
+
+pub(crate) fn empty_error(key: &str) -> ApiError {
+    // The key of a map's field is limited only by the size of the request.
+    let key: String = key.chars().take(TEXT_MAX).collect();
+    invalid!(&key, "is empty; pass a value or omit it")
 }
 
 fn missing(name: &str) -> ApiError {
@@ -313,7 +392,7 @@ mod tests {
             ("Tags[7].key", "a"),
             ("tags[7].value", "1"),
             ("tags[0].cpuNumber", "2"),
-            ("tags[0].b", ""),
+            ("tags[2].key", "b"),
             ("TAGS[1].İ", "4"),
             ("tagsoup[0].c", "3"),
         ];
@@ -323,13 +402,6 @@ mod tests {
         for wrong in ["tags[x].key", "tags[0]key", "tags[0].", "tags[", "tags[0"] {
             assert_eq!(parameters(&[(wrong, "a")]).pairs("tags").unwrap_err().code, 430, "{wrong}");
         }
-    }
-
-    #[test]
-    fn blank_value_and_list_without_items_count_as_empty() {
-        let sent = parameters(&[("a", ""), ("B", " "), ("c", ", ,"), ("d", "x,")]);
-        let is_empty = ["a", "b", "c", "d", "e"].map(|name| sent.reject_empty(&[name]).is_err());
-        assert_eq!(is_empty, [true, true, true, false, false]);
     }
 
     #[test]

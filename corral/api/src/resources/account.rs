@@ -56,10 +56,11 @@ pub(super) const COMMANDS: &[Command] = &[
             text("lastname").required(),
             text("email").required(),
             text("timezone"),
-            text("account"),
+            text("account").names_new(),
             number("accounttype").narrows(),
             id("roleid").narrows().about("The ID of a role (see listRoles)"),
-            id("domainid"),
+            id("domainid")
+                .empty_is_omitted("Terraform sends it without domain_id; refused for administrators"),
         ])
         .only_for(Role::DomainAdmin)
         .restricts(&[Unsupported(&["accountdetails", "accountid", "networkdomain", "userid"])])
@@ -150,7 +151,7 @@ fn plan_create(request: &Request<'_>, password: &PasswordHash) -> Result<Change,
     let (role, is_read_only) = chosen_role(request)?;
     // Terraform sends an empty value for the caller's own domain. An administrator there would manage too much.
     if role > Role::User {
-        parameters.reject_empty(&["domainid"])?;
+        parameters.reject_empty("domainid")?;
     }
     let account = Account {
         name: name.into(),

@@ -59,7 +59,9 @@ pub(super) const REPORTS_TCP: &str = "corralreportstcp";
 
 const MEMBERS: &[Parameter] = &[
     id("id").required(),
-    list("virtualmachineids").about("The IDs of VMs (see listVirtualMachines)"),
+    list("virtualmachineids")
+        .empty_matches_nothing("Terraform sends it for a rule without members")
+        .about("The IDs of VMs (see listVirtualMachines)"),
     map("vmidipmap").about("VMs and their addresses, as vmidipmap[0].vmid and vmidipmap[0].vmip"),
 ];
 
@@ -87,7 +89,9 @@ pub(super) const COMMANDS: &[Command] = &[
             text("description"),
             text("protocol"),
             MODE,
-            list("cidrlist").narrows_unless_empty(),
+            list("cidrlist")
+                .narrows()
+                .empty_is_omitted("The Kubernetes provider allows all sources this way"),
             flag("openfirewall").narrows(),
             id("networkid"),
             id("zoneid"),
@@ -102,11 +106,11 @@ pub(super) const COMMANDS: &[Command] = &[
         .takes(&[
             id("id").required(),
             text("name"),
-            text("description"),
+            text("description").empty_clears("Terraform removes an attribute this way"),
             text("algorithm"),
             text("protocol"),
             MODE,
-            list("cidrlist"),
+            list("cidrlist").empty_clears("The Kubernetes provider allows all sources this way"),
         ])
         .serialized()
         .asynchronous()
@@ -184,7 +188,8 @@ pub(super) fn is_http(
     before: Option<&Balancer>,
     after: &Balancer,
 ) -> Result<bool, ApiError> {
-    let (world, asked) = (request.world, choice(request.parameters, MODE.name, &MODES)?);
+    let (world, asked) =
+        (request.world, request.parameters.if_declared(MODE.name, |it, name| choice(it, name, &MODES))?);
     let kept = before.filter(|it| it.protocol == BalancerProtocol::Ssl).map(|it| it.is_http);
     match (asked, kept) {
         (Some(_), _) if after.protocol != BalancerProtocol::Ssl => {

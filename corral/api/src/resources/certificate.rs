@@ -47,8 +47,12 @@ pub(super) const COMMANDS: &[Command] = &[
                 .about("The server's certificate in PEM, with or without its chain")
                 .required(),
             text("privatekey").about("The private key in PEM").required(),
-            text("certchain").about("The certificates of the issuers in PEM, in any order"),
-            text("password").about("The password of an encrypted private key"),
+            text("certchain")
+                .empty_is_omitted("Ansible sends options that are blank")
+                .about("The certificates of the issuers in PEM, in any order"),
+            text("password")
+                .empty_is_omitted("Ansible sends options that are blank")
+                .about("The password of an encrypted private key"),
             flag("enabledrevocationcheck").about("Has no effect, because Corral never contacts an issuer"),
         ])
         .shares(&[OWNER])

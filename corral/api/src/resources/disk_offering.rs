@@ -45,8 +45,8 @@ pub(super) const COMMANDS: &[Command] = &[
             text("displaytext"),
             long("disksize").about("The size of the offering's volumes in GiB"),
             flag("customized").about("Whether users choose the size of each volume"),
-            text("storagetype"),
-            text("tags"),
+            text("storagetype").empty_is_omitted("Terraform sends unset attributes"),
+            text("tags").empty_is_omitted("Terraform sends unset attributes"),
             list("zoneid"),
         ])
         .shares(&[CACHE_MODE, RECORDED_ON_CREATE, disk_rates::PARAMETERS])
@@ -71,7 +71,7 @@ pub(super) const COMMANDS: &[Command] = &[
         text("name"),
         text("displaytext"),
         text("state"),
-        text("tags"),
+        text("tags").empty_clears("Ansible and Terraform remove a value this way"),
         text("zoneid"),
     ])
     .shares(&[CACHE_MODE, SORT_KEY, disk_rates::PARAMETERS])
@@ -94,15 +94,16 @@ pub(super) const COMMANDS: &[Command] = &[
     .returns::<responses::Success>(),
 ];
 
-const CACHE_MODE: &[Parameter] = &[text("cachemode").about(
-    "writeback lets storage hosts cache writes until the guest flushes, if the offering was created with \
+const CACHE_MODE: &[Parameter] =
+    &[text("cachemode").empty_clears("Terraform removes an attribute this way").about(
+        "writeback lets storage hosts cache writes until the guest flushes, if the offering was created with \
      writeback; none, writethrough and hypervisor_default have no cache",
-)];
+    )];
 /// Settings that the API stores and returns. Only `disksizestrictness` has an effect: it forbids resizing.
 const RECORDED_ON_CREATE: &[Parameter] = &[
     flag("disksizestrictness").about("Whether to refuse resizing the offering's volumes"),
     number("hypervisorsnapshotreserve"),
-    text("provisioningtype"),
+    text("provisioningtype").empty_clears("Terraform removes an attribute this way"),
 ];
 const SORT_KEY: &[Parameter] = &[number("sortkey")];
 
@@ -255,6 +256,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     for settings in [CACHE_MODE, RECORDED_ON_CREATE] {
         recorded::store(&mut offering.notes, settings, parameters)?;
     }
+    offering.rates = disk_rates::read(request, offering.rates)?;
     save(request, Uuid::new_v4().into(), None, offering)
 }
 
@@ -286,6 +288,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     for settings in [CACHE_MODE, SORT_KEY] {
         recorded::store(&mut offering.notes, settings, parameters)?;
     }
+    offering.rates = disk_rates::read(request, offering.rates)?;
     save(request, id, Some(known), offering)
 }
 
@@ -316,8 +319,7 @@ fn save(
     if is_active(&offering) && others.any(|(_, other)| is_active(other) && other.name == offering.name) {
         offering.name = describe::repeated_offering_name(id, &offering.name);
     }
-    let rates = disk_rates::read(request, offering.rates)?;
-    let offering = &DiskOffering { rates, ..offering };
+    let offering = &offering;
     let mut transaction =
         Transaction::default().put(DiskOffering::path(request.zone()?.0, id), known, offering);
     let old_name = known.filter(|known| is_active(known)).map(|known| &known.name);

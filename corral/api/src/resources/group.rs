@@ -40,7 +40,7 @@ pub(super) const COMMANDS: &[Command] = &[
         "Deletes an affinity group; the group's VMs stay on their current hosts",
         delete,
     )
-    .takes(&[id("id"), text("name")])
+    .takes(&[id("id"), text("name").names_existing()])
     .shares(&[OWNER])
     .asynchronous()
     .event("AG.DELETE", "AffinityGroup")

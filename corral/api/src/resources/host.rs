@@ -49,8 +49,10 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::change("updateHost", "Changes the tags of a host, or enables or disables the host", update)
         .takes(&[
             id("id").required(),
-            list("hosttags"),
-            text("allocationstate").about("Enable, or Disable to allow no new VMs"),
+            list("hosttags").empty_clears("Ansible and Terraform remove a value this way"),
+            text("allocationstate")
+                .empty_is_omitted("Terraform sends unset attributes")
+                .about("Enable, or Disable to allow no new VMs"),
         ])
         .only_for(Role::Admin)
         .restricts(&[

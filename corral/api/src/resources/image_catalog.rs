@@ -24,7 +24,7 @@ const ADD: &str = "addCatalogImage";
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listCatalogImages", "Lists the images that can be added by name", list)
-        .takes(&[text("name").about("The name or an alias of an image")])
+        .takes(&[text("name").names_existing().about("The name or an alias of an image")])
         .shares(&[OWNER, PAGE])
         .returns::<responses::CatalogImage>(),
     Command::change(

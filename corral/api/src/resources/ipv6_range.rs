@@ -14,7 +14,8 @@ use crate::parameters::addressing6;
 
 /// Returns whether a request describes an IPv6 range, or has the ID of the zone's IPv6 range.
 pub(super) fn is_meant(request: &Request<'_>) -> bool {
-    ["ip6cidr", "ip6gateway"].iter().any(|name| request.parameters.is_set(name)) || stored(request).is_ok()
+    let is_set = |name| request.parameters.declares(name) && request.parameters.is_set(name);
+    is_set("ip6cidr") || is_set("ip6gateway") || is_set("id") && stored(request).is_ok()
 }
 
 fn stored<'a>(request: &Request<'a>) -> Result<&'a Versioned<Ipv6Uplink>, ApiError> {

@@ -44,7 +44,7 @@ pub(super) const COMMANDS: &[Command] = &[
         "Deletes an SSH key pair; the key is not removed from VMs that already have it",
         delete,
     )
-    .takes(&[text("name").required()])
+    .takes(&[text("name").names_existing().required()])
     .shares(&[OWNER])
     .event("SSH.KEYPAIR.DELETE", "SSHKeyPair")
     .returns::<responses::Success>(),

@@ -54,7 +54,7 @@ pub(super) const COMMANDS: &[Command] = &[
             text("name").required(),
             text("guestiptype").about("Isolated").required(),
             text("displaytext"),
-            list("supportedservices"),
+            list("supportedservices").empty_is_omitted("Terraform sends unset attributes"),
             map("serviceproviderlist").about(
                 "The providers, as serviceproviderlist[0].service and serviceproviderlist[0].provider=VirtualRouter",
             ),

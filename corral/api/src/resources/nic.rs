@@ -39,9 +39,10 @@ pub(super) const COMMANDS: &[Command] = &[
         .takes(&[
             id("virtualmachineid").required(),
             id("networkid").required(),
-            text("ipaddress"),
+            text("ipaddress").empty_is_omitted("Ansible sends options that are blank"),
             text("macaddress")
-                .narrows_unless_empty()
+                .empty_is_omitted("Ansible sends options that are blank")
+                .narrows()
                 .about("The NIC's MAC address in a LAN network; only for root administrators"),
         ])
         .serialized()

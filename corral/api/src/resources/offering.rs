@@ -59,8 +59,8 @@ pub(super) const COMMANDS: &[Command] = &[
                 .about("The rate of each NIC in Mbit/s; without it, vm.network.throttling.rate applies"),
             flag("offerha")
                 .about("Whether the offering's VMs are restarted after a crash or the loss of their host"),
-            text("hosttags"),
-            text("tags"),
+            text("hosttags").empty_is_omitted("Terraform sends unset attributes"),
+            text("tags").empty_is_omitted("Terraform sends unset attributes"),
         ])
         .shares(&[RECORDED, disk_rates::PARAMETERS])
         .only_for(Role::Admin)
@@ -106,8 +106,10 @@ pub(super) const COMMANDS: &[Command] = &[
         id("id").required(),
         text("name"),
         text("displaytext"),
-        text("hosttags"),
-        text("storagetags").about("The tags that the storage of root volumes must have, separated by commas"),
+        text("hosttags").empty_clears("Ansible and Terraform remove a value this way"),
+        text("storagetags")
+            .empty_clears("Ansible and Terraform remove a value this way")
+            .about("The tags that the storage of root volumes must have, separated by commas"),
         text("state"),
         text("zoneid"),
     ])
@@ -137,13 +139,13 @@ const MEMORY_MIN: u32 = 32;
 /// The service offering parameters that the API stores and returns. Except for `storagetype` they have
 /// no effect: they only tune CloudStack features, so a VM still gets the resources it was promised.
 const RECORDED: &[Parameter] = &[
-    text("cachemode"),
+    text("cachemode").empty_clears("Terraform removes an attribute this way"),
     flag("diskofferingstrictness").about("Stored without effect"),
     flag("dynamicscalingenabled").about("Stored without effect"),
     number("hypervisorsnapshotreserve"),
-    text("provisioningtype"),
+    text("provisioningtype").empty_clears("Terraform removes an attribute this way"),
     flag("purgeresources"),
-    text("storagetype"),
+    text("storagetype").empty_clears("Terraform removes an attribute this way"),
     parameter("zoneid", Kind::List),
 ];
 

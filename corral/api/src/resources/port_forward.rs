@@ -44,7 +44,7 @@ pub(super) const COMMANDS: &[Command] = &[
             id("virtualmachineid").required(),
             number("publicendport").about("The last port on the public address"),
             number("privateendport"),
-            text("vmguestip"),
+            text("vmguestip").empty_is_omitted("Ansible sends options that are blank"),
             id("networkid"),
             flag("openfirewall").narrows(),
         ])
@@ -68,7 +68,7 @@ pub(super) const COMMANDS: &[Command] = &[
         number("privateport"),
         number("privateendport"),
         id("virtualmachineid"),
-        text("vmguestip"),
+        text("vmguestip").empty_is_omitted("Ansible sends options that are blank"),
     ])
     .serialized()
     .asynchronous()

@@ -37,7 +37,7 @@ pub(super) const COMMANDS: &[Command] = &[
         text("driver").about("ipmitool").required(),
         text("address").about("The address or host name of the BMC").required(),
         text("port").about("The UDP port of the BMC, usually 623").required(),
-        text("username").required(),
+        text("username").names_existing().required(),
         text("password").required(),
     ])
     .only_for(Role::Admin)

@@ -64,8 +64,12 @@ pub(super) const COMMANDS: &[Command] = &[
             id("id").required(),
             text("name"),
             text("displaytext"),
-            text("account").about("The name of a member account (see listProjectAccounts)"),
-            id("userid").about("The ID of a user who is a member (see listProjectAccounts)"),
+            text("account")
+                .empty_is_omitted("Terraform sends unset attributes")
+                .about("The name of a member account (see listProjectAccounts)"),
+            id("userid")
+                .empty_is_omitted("Terraform sends unset attributes")
+                .about("The ID of a user who is a member (see listProjectAccounts)"),
             ROLE_TYPE.narrows(),
             flag("swapowner")
                 .protects()

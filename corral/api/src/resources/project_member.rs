@@ -50,7 +50,10 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::change("addUserToProject", "Makes one user a member of a project", add_user)
         .takes(&[
             PROJECT,
-            text("username").about("The name of a user in the project's domain (see listUsers)").required(),
+            text("username")
+                .names_existing()
+                .about("The name of a user in the project's domain (see listUsers)")
+                .required(),
             ROLE_TYPE,
         ])
         .serialized()

@@ -65,7 +65,12 @@ pub(super) const COMMANDS: &[Command] = &[
         .shares(&[OWNERS, PAGE])
         .returns::<responses::PublicAddress>(),
     Command::change("associateIpAddress", "Acquires a public address for a network or a VPC", associate)
-        .takes(&[id("networkid").narrows(), id("vpcid").narrows(), id("zoneid"), text("ipaddress")])
+        .takes(&[
+            id("networkid").narrows(),
+            id("vpcid").narrows(),
+            id("zoneid"),
+            text("ipaddress").empty_is_omitted("Ansible sends options that are blank"),
+        ])
         .shares(&[OWNER])
         .serialized()
         .asynchronous()
@@ -92,7 +97,7 @@ pub(super) const COMMANDS: &[Command] = &[
     .takes(&[
         id("ipaddressid").required(),
         id("virtualmachineid").required(),
-        text("vmguestip"),
+        text("vmguestip").empty_is_omitted("Ansible sends options that are blank"),
         id("networkid"),
     ])
     .serialized()

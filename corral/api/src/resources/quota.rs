@@ -12,6 +12,7 @@ use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::fields::{domain_name, domain_path};
 use crate::output::rows::Page;
+use crate::parameters::Parameters;
 use crate::time::now_ms;
 
 const RESOURCE_TYPE: Parameter = number("resourcetype").about(
@@ -72,7 +73,10 @@ fn holder(request: &Request<'_>) -> Result<Option<Holder>, ApiError> {
 /// Returns the type that the parameters name, or else CloudStack's types and the others for which `holder` has a limit.
 fn chosen_types(request: &Request<'_>, holder: Holder) -> Result<Vec<ResourceType>, ApiError> {
     let parameters = request.parameters;
-    let (name, number) = (parameters.text("resourcetypename")?, parameters.read::<usize>("resourcetype")?);
+    let (name, number) = (
+        parameters.if_declared("resourcetypename", Parameters::text)?,
+        parameters.read::<usize>("resourcetype")?,
+    );
     let fits = |kind: &ResourceType| match (name, number) {
         (Some(name), _) => name == kind.name(),
         (None, Some(number)) => number == kind.number(),

@@ -22,7 +22,9 @@ pub(super) fn store(
     settings: &[Parameter],
     parameters: &Parameters,
 ) -> Result<(), ApiError> {
-    for &Parameter { name, kind, .. } in settings.iter().filter(|setting| parameters.has(setting.name)) {
+    // The commands for ISOs declare only some of the settings of templates.
+    let is_sent = |setting: &&Parameter| parameters.declares(setting.name) && parameters.has(setting.name);
+    for &Parameter { name, kind, .. } in settings.iter().filter(is_sent) {
         let field = if name == "cachemode" { "cacheMode" } else { name };
         let Some(text) = parameters.text(name)? else {
             notes.settings.remove(field);

@@ -20,6 +20,7 @@ use crate::context::networks::{NetworkView, address_in, is_held};
 use crate::context::request::Request;
 use crate::error::ApiError;
 use crate::output::rows::id_filter;
+use crate::parameters::Parameters;
 use crate::parameters::addressing::{self, describe_traffic, ports_overlap};
 use crate::time::now_ms;
 
@@ -44,10 +45,10 @@ impl<'a> Address<'a> {
     pub(super) fn requested(request: &Request<'a>, name: &str) -> Result<Self, ApiError> {
         let address = Self::find(request, name, request.parameters.required_id(name)?)?;
         let (world, tiers) = (request.world, address.network.tiers(request.world));
-        match request.parameters.id::<NetworkId>("networkid")? {
+        match request.parameters.if_declared("networkid", Parameters::id::<NetworkId>)? {
             Some(tier) if tiers.iter().any(|it| it.id == tier) => Ok(address.in_tier(world, Some(tier))),
             None if address.network.is_vpc() => {
-                let vm = request.parameters.id::<VmId>("virtualmachineid")?;
+                let vm = request.parameters.if_declared("virtualmachineid", Parameters::id::<VmId>)?;
                 let mut of_vm = vm.into_iter().flat_map(|vm| world.nics_of(vm)).map(|nic| nic.network);
                 let only = tiers.first().filter(|_| tiers.len() == 1).map(|tier| tier.id);
                 let tier = of_vm.find(|&it| tiers.iter().any(|tier| tier.id == it));
@@ -408,7 +409,8 @@ impl<'a, T> Found<'a, T> {
     ) -> Result<Vec<(&'static str, Self)>, ApiError> {
         let parameters = request.parameters;
         let (owners, tags) = (request.owners_by(&["id", "networkid", address])?, TagFilter::new(parameters)?);
-        let (network, address) = (parameters.id::<NetworkId>("networkid")?, parameters.id(address)?);
+        let (network, address) =
+            (parameters.id::<NetworkId>("networkid")?, parameters.if_declared(address, Parameters::id)?);
         let has_id = id_filter(parameters)?;
         let matching = Self::all(request.world, kind).filter(|found| {
             has_id(found.id.into())

@@ -19,7 +19,10 @@ use crate::parameters::addressing;
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::change("addIpToNic", "Gives a NIC a secondary address, which the guest must configure", add)
-        .takes(&[id("nicid").required(), text("ipaddress")])
+        .takes(&[
+            id("nicid").required(),
+            text("ipaddress").empty_is_omitted("Ansible sends options that are blank"),
+        ])
         .serialized()
         .asynchronous()
         .event("NIC.SECONDARY.IP.ASSIGN", "VirtualMachine")

@@ -41,6 +41,7 @@ const RULE: &[Parameter] = &[
     number("icmpcode").narrows(),
     list("cidrlist"),
     map("usersecuritygrouplist")
+        .empty_fields_are_omitted(&["account"], "Terraform sends it for a project's group")
         .about("Security groups, as usersecuritygrouplist[0].group and usersecuritygrouplist[0].account"),
 ];
 
@@ -56,7 +57,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .event("SG.CREATE", "SecurityGroup")
         .returns::<responses::SecurityGroup>(),
     Command::change("deleteSecurityGroup", "Deletes a security group that is not in use", delete)
-        .takes(&[id("id"), text("name")])
+        .takes(&[id("id"), text("name").names_existing()])
         .shares(&[OWNER])
         .serialized()
         .event("SG.DELETE", "SecurityGroup")
@@ -203,8 +204,7 @@ fn list_groups(request: &Request<'_>) -> Result<Answer, ApiError> {
         return Ok(Answer::default());
     }
     let (owners, tags) = (request.owners_by(&["id", "virtualmachineid"])?, TagFilter::new(parameters)?);
-    let (wanted, name) =
-        (parameters.id::<SecurityGroupId>("id")?, parameters.name_filter("securitygroupname")?);
+    let (wanted, name) = (parameters.id::<SecurityGroupId>("id")?, parameters.text("securitygroupname")?);
     let vm = parameters.is_set("virtualmachineid").then(|| request.vm("virtualmachineid")).transpose()?;
     let keyword = parameters.text("keyword")?.unwrap_or_default().to_lowercase();
     let mut found: Vec<_> = security_groups(world)
@@ -225,10 +225,8 @@ fn list_groups(request: &Request<'_>) -> Result<Answer, ApiError> {
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     request.require_overlay("security groups")?;
     let (world, account, name) = (request.world, request.owner()?, request.parameters.required("name")?);
-    if name.contains(',') || name.trim() != name {
-        return Err(ApiError::parameter(
-            "the name of a security group cannot have a comma, or begin or end with a space",
-        ));
+    if name.contains(',') {
+        return Err(ApiError::parameter("the name of a security group cannot have a comma"));
     }
     if find_by_name(world, account, name).is_ok() {
         return Err(ApiError::parameter(format_args!("a security group named {name} already exists")));
@@ -289,8 +287,9 @@ fn requested_remotes(request: &Request<'_>, owner: AccountId) -> Result<Vec<Remo
         addressing::ranges(request.parameters, "cidrlist")?.into_iter().map(Remote::Range).collect();
     // A project's rule can refer only to the project's own groups. Terraform sends an empty account for them.
     if !world.is_project(owner) {
-        request.parameters.check_rows("usersecuritygrouplist", ["group", "account"])?;
+        request.parameters.reject_empty("usersecuritygrouplist")?;
     }
+    request.parameters.check_rows("usersecuritygrouplist", ["group", "account"])?;
     for row in request.parameters.rows("usersecuritygrouplist")? {
         let name = row.get("group").ok_or_else(|| {
             ApiError::parameter("each row of the usersecuritygrouplist parameter needs a group")

@@ -106,7 +106,7 @@ fn snapshots(request: &Request<'_>) -> Result<Answer, ApiError> {
             && (parameters.allows("snapshottype", kind)
                 || parameters.allows("snapshottype", interval_name(snapshot.interval)))
     });
-    keep_named(&mut found, parameters.name_filter("name")?, |(_, snapshot)| snapshot.name.as_str().into());
+    keep_named(&mut found, parameters.text("name")?, |(_, snapshot)| snapshot.name.as_str().into());
     found.sort_by_cached_key(|&(id, snapshot)| (snapshot_position(world, id, snapshot), id));
     Ok(Page::from_parameters(parameters)?.render("snapshot", found, |(id, snapshot)| {
         let mut answer = describe_snapshot(world, request.caller, id, snapshot);

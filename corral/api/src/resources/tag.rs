@@ -59,7 +59,7 @@ pub(super) const COMMANDS: &[Command] = &[
 fn tags(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, owners) = (request.world, request.owners_by(&["resourceid"])?);
     let parameters = request.parameters;
-    let [key, value] = ["key", "value"].map(|name| parameters.name_filter(name));
+    let [key, value] = ["key", "value"].map(|name| parameters.text(name));
     let [resourceid, resourcetype, customer] =
         ["resourceid", "resourcetype", "customer"].map(|name| parameters.text(name));
     let (key, value, resourceid, resourcetype, customer) =

@@ -31,6 +31,7 @@ use crate::describe::{self, OsType};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::rows::{Row, filtered, keep, keep_if, to_rows};
+use crate::parameters::Parameters;
 use crate::parameters::checksum;
 use crate::parameters::image_catalog::check_login_user;
 use crate::time::{now_ms, time};
@@ -80,7 +81,7 @@ pub(super) const COMMANDS: &[Command] = &[
             id("ostypeid").narrows(),
             id("zoneid").narrows(),
             list("zoneids").narrows(),
-            map("details"),
+            map("details").empty_is_omitted("Marvin sends unset details"),
         ])
         .shares(&[OWNER, PASSWORD, RECORDED, RECORDED_ON_REGISTER, EXTRACTABLE, LOGIN])
         .restricts(&[
@@ -106,7 +107,7 @@ pub(super) const COMMANDS: &[Command] = &[
         flag("isfeatured"),
         id("ostypeid"),
         id("zoneid"),
-        map("details"),
+        map("details").empty_is_omitted("Marvin sends unset details"),
     ])
     .shares(&[OWNER, PASSWORD, RECORDED_ON_CREATE])
     .asynchronous()
@@ -126,7 +127,7 @@ pub(super) const COMMANDS: &[Command] = &[
             text("displaytext"),
             text("format"),
             id("ostypeid"),
-            map("details"),
+            map("details").empty_is_omitted("Marvin sends unset details"),
             flag("cleanupdetails").about("Whether to remove all details"),
         ])
         .shares(&[PASSWORD, RECORDED, SORT_KEY, LOGIN])
@@ -156,19 +157,28 @@ pub(super) const COMMANDS: &[Command] = &[
 
 /// Template settings that the API stores and returns. Only `templatetag` affects VMs: they must run on a host
 /// that has this tag.
-const RECORDED: &[Parameter] =
-    &[flag("forcks"), flag("requireshvm"), flag("sshkeyenabled"), text("templatetag")];
+const RECORDED: &[Parameter] = &[
+    flag("forcks"),
+    flag("requireshvm"),
+    flag("sshkeyenabled"),
+    text("templatetag").empty_clears("Ansible and Terraform remove a value this way"),
+];
 const RECORDED_ON_REGISTER: &[Parameter] =
     &[number("bits"), flag("directdownload").about("Stored without effect")];
-const RECORDED_ON_CREATE: &[Parameter] =
-    &[number("bits"), flag("requireshvm"), flag("sshkeyenabled"), text("templatetag")];
+const RECORDED_ON_CREATE: &[Parameter] = &[
+    number("bits"),
+    flag("requireshvm"),
+    flag("sshkeyenabled"),
+    text("templatetag").empty_clears("Ansible and Terraform remove a value this way"),
+];
 const EXTRACTABLE: &[Parameter] = &[flag("isextractable")
     .about("Whether other accounts may download root volumes that were created from the template")];
 const PASSWORD: &[Parameter] =
     &[flag("passwordenabled").about("Whether each new VM gets a random login password")];
 const SORT_KEY: &[Parameter] = &[number("sortkey")];
-const LOGIN: &[Parameter] =
-    &[text(describe::LOGIN_USER).about("The user in the guest who gets the SSH keys")];
+const LOGIN: &[Parameter] = &[text(describe::LOGIN_USER)
+    .empty_clears("The setting is optional, and can be removed")
+    .about("The user in the guest who gets the SSH keys")];
 
 const FILTERS: [&str; 7] =
     ["featured", "self", "selfexecutable", "sharedexecutable", "executable", "community", "all"];
@@ -282,7 +292,9 @@ fn register_image(request: &Request<'_>, format: ImageFormat, is_iso: bool) -> R
     }
     // CloudStack's default is private, whatever its API reference says, and Terraform omits `ispublic=false`.
     // `corral image add` publishes an administrator's image with a short request that CloudStack would reject.
-    let is_short = !["zoneid", "zoneids", "ostypeid", "projectid"].iter().any(|name| parameters.is_set(name));
+    let is_short = !["zoneid", "zoneids", "ostypeid", "projectid"]
+        .iter()
+        .any(|name| parameters.declares(name) && parameters.is_set(name));
     let template = Template {
         name: name.into(),
         display_text: parameters.text("displaytext")?.unwrap_or(name).into(),
@@ -416,7 +428,7 @@ fn store_format(notes: &mut Notes, format: &str) {
 }
 
 fn store_login_user(request: &Request<'_>, notes: &mut Notes) -> Result<(), ApiError> {
-    let user = request.parameters.text(describe::LOGIN_USER)?;
+    let user = request.parameters.if_declared(describe::LOGIN_USER, Parameters::text)?;
     user.map_or(Ok(()), check_login_user).map_err(ApiError::parameter)?;
     recorded::store(notes, LOGIN, request.parameters)
 }
@@ -430,7 +442,8 @@ pub(super) fn needs_uefi(world: &World, id: TemplateId) -> bool {
 /// applies to all zones.
 fn check_zones(request: &Request<'_>) -> Result<bool, ApiError> {
     let zone = request.zone()?.0.to_string();
-    let named = [request.parameters.list("zoneids"), request.parameters.list("zoneid")].concat();
+    let names = ["zoneids", "zoneid"].into_iter().filter(|name| request.parameters.declares(name));
+    let named: Vec<_> = names.flat_map(|name| request.parameters.list(name)).collect();
     match named.iter().find(|named| **named != ALL_ZONES && **named != zone) {
         Some(other) => Err(ApiError::no_such("zoneid", other)),
         None => Ok(named.contains(&ALL_ZONES)),
@@ -527,7 +540,10 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, known) = owned_template(request)?;
     check_zones(request)?;
     let mut machines = request.world.vms.values().filter_map(|entry| entry.spec.as_ref());
-    if !request.parameters.flag("forced", true) && machines.any(|vm| vm.template == id) {
+    if request.parameters.declares("forced")
+        && !request.parameters.flag("forced", true)
+        && machines.any(|vm| vm.template == id)
+    {
         return Err(ApiError::parameter(format_args!(
             "template {} is in use by VMs; expunge those VMs first, or pass forced=true in the API",
             known.name

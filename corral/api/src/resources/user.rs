@@ -132,7 +132,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         request.parameters,
         &["username", "firstname", "lastname", "email", "account", "state"],
     )?;
-    let name = request.parameters.name_filter("username")?;
+    let name = request.parameters.text("username")?;
     keep_named(&mut rows, name, |row| row.field("username").as_str().unwrap_or_default().into());
     Ok(Page::from_parameters(request.parameters)?.of("user", rows))
 }

@@ -82,7 +82,7 @@ fn snapshots(request: &Request<'_>) -> Result<Answer, ApiError> {
             && has_vm(Some(snapshot.vm))
             && tags.matches(&snapshot.notes)
     });
-    keep_named(&mut found, parameters.name_filter("name")?, |(_, snapshot)| snapshot.name.as_str().into());
+    keep_named(&mut found, parameters.text("name")?, |(_, snapshot)| snapshot.name.as_str().into());
     // Scripts keep the first rows and delete the rest, because CloudStack lists the newest first.
     found.sort_unstable_by_key(|(id, snapshot)| std::cmp::Reverse((snapshot.created_ms, *id)));
     let lineage = Lineage::new(world, None);

@@ -4,6 +4,7 @@
 //! transaction with that of the correct request. `requests.txt` has the correct requests, and explains its format.
 
 mod effect;
+mod empty;
 mod limits;
 mod multi_step;
 
@@ -13,7 +14,7 @@ use corral_model::{DomainId, Role, Transaction, World, Write};
 use serde_json::Value;
 
 use self::effect::{Records, effect};
-use crate::command::{Action, Command, Fixed, Kind, Parameter, check};
+use crate::command::{Action, Command, Empty, Fixed, Kind, Parameter, parse};
 use crate::context::request::Request;
 use crate::dispatch::all_commands;
 use crate::fuzz::{ID, VOLUME, caller, initial_records};
@@ -54,10 +55,11 @@ impl Cloud {
         }
     }
 
-    fn plan(&self, command: &Command, pairs: &Pairs) -> Result<Transaction, String> {
+    fn plan(&self, command: &'static Command, pairs: &Pairs) -> Result<Transaction, String> {
         let Action::Change(plan) = command.action else { return Err("the command has no plan".into()) };
-        let (parameters, sealer) = (&Parameters::new(pairs), &corral_store::Sealer::new("key"));
-        let (world, caller) = (&self.world, caller(Role::Admin));
+        let (world, caller, sealer) = (&self.world, caller(Role::Admin), &corral_store::Sealer::new("key"));
+        let parsed = parse(command, &Parameters::new(pairs), world, caller).map_err(|error| error.text)?;
+        let parameters = &parsed.unwrap();
         let request = Request {
             host: None,
             is_stale: false,
@@ -67,8 +69,7 @@ impl Cloud {
             parameters,
             label: command.label(),
         };
-        let change = check(command, parameters, world, caller).and_then(|()| plan(&request));
-        change.map(|change| change.transaction).map_err(|error| error.text)
+        plan(&request).map(|change| change.transaction).map_err(|error| error.text)
     }
 }
 
@@ -182,7 +183,7 @@ fn plain_values(command: &Command, parameter: &Parameter) -> Vec<Pairs> {
 }
 
 /// Returns correct requests with `parameter`, which extend those of the script.
-fn extended(script: &Script, command: &Command, parameter: &Parameter) -> Vec<(Cloud, Pairs)> {
+fn extended(script: &Script, command: &'static Command, parameter: &Parameter) -> Vec<(Cloud, Pairs)> {
     let mut additions: Vec<_> = script.additions.iter().filter(|it| has(it, parameter)).cloned().collect();
     if additions.is_empty() {
         additions = plain_values(command, parameter);
@@ -233,7 +234,7 @@ fn mistakes(command: &Command, correct: &Pairs, index: usize) -> Vec<(Mistake, P
 
 /// Returns the mistakes that widen a correct request, each with an example of what it adds.
 fn widenings(
-    command: &Command,
+    command: &'static Command,
     cloud: &Cloud,
     correct: &Pairs,
 ) -> Vec<(&'static Parameter, Mistake, String)> {
@@ -314,13 +315,13 @@ fn mistake_in_a_parameter_never_widens_a_change() {
 
 /// This also covers the commands that cannot run in memory, such as `createAccount`.
 #[test]
-fn check_refuses_misspelt_parameters_and_empty_ones_that_narrow() {
+fn check_refuses_misspelt_parameters() {
     // The caller has a project in this state.
     let world = &read_script().requests["deleteProject"][0].0.world.clone();
     for command in all_commands().filter(|command| !command.is_reading) {
         let value = |parameter: &Parameter| plain_values(command, parameter).swap_remove(0).swap_remove(0);
         let passes =
-            |pairs: &Pairs| check(command, &Parameters::new(pairs), world, caller(Role::Admin)).is_ok();
+            |pairs: &Pairs| parse(command, &Parameters::new(pairs), world, caller(Role::Admin)).is_ok();
         // The handlers check the fields of maps.
         for parameter in command.all_parameters().filter(|it| it.kind != Kind::Map) {
             let required = command.all_parameters().filter(|it| it.is_required && it.name != parameter.name);
@@ -333,7 +334,9 @@ fn check_refuses_misspelt_parameters_and_empty_ones_that_narrow() {
                     Mistake::Misspelt if pairs[index].0.ends_with(']') => parameter.is_narrowing,
                     Mistake::Misspelt if pairs[index].0 == parameter.name => parameter.is_protecting,
                     Mistake::Misspelt => parameter.is_narrowing || parameter.is_required,
-                    Mistake::Emptied => parameter.is_narrowing && !parameter.may_be_empty,
+                    Mistake::Emptied => {
+                        command.if_empty(parameter) == Empty::Refused && pairs[index].1.is_empty()
+                    }
                     Mistake::Repeated => parameter.is_narrowing || parameter.kind == Kind::Flag,
                     Mistake::Dropped => parameter.is_required,
                 };

@@ -48,8 +48,14 @@ fn misspelt_empty_and_malformed_parameters_are_refused_and_change_nothing() {
         (format!("{forward} cidr=192.0.2.1"), "has no parameter cidr"),
         (format!("{forward} source=192.0.2.0/24"), "has no parameter source"),
         (format!("deleteTags {tagged} key=a"), "has no parameter key"),
-        (format!("{deploy} networkids="), "networkids is empty"),
-        (format!("{deploy} iptonetworklist[0].networkid="), "needs a networkid"),
+        (format!("{deploy} networkids=,"), "networkids is empty"),
+        (format!("{deploy} securitygroupids={group},"), "securitygroupids has an empty item"),
+        (format!("{deploy} iptonetworklist[0].networkid="), "networkid is empty"),
+        (format!("{forward} cidrlist="), "cidrlist is empty"),
+        (
+            "updateConfiguration name=mem.overprovisioning.factor value=2 clusterid=".into(),
+            "clusterid is empty",
+        ),
         (format!("{deploy} securitygroupid={group}"), "did you mean securitygroupids?"),
         (format!("{deploy} projectid="), "projectid is empty"),
         (format!("{firewall} port=22 cidr=192.0.2.0/24"), "did you mean cidrlist?"),
@@ -92,9 +98,6 @@ fn mistakes_that_cannot_widen_a_request_are_ignored() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(data.path());
     let admin = User::admin(&cloud);
-    admin.send("createSSHKeyPair name=key projectid=");
-    // Ada cannot mean this project, because she is not a member.
-    admin.create_project("name=shop");
     let ada = admin.create_account("ada");
     let network = ada.create_network("name=app");
     let firewall = format!(
@@ -103,14 +106,13 @@ fn mistakes_that_cannot_widen_a_request_are_ignored() {
     );
     let vm = id(&admin.deploy(&[("requestid", "abc")]));
     admin.send(&format!("stopVirtualMachine id={vm} forced=true requestid=abc"));
-    admin.send(&format!("updateVirtualMachine id={vm} haenable= deleteprotection=no"));
+    admin.send(&format!("updateVirtualMachine id={vm} deleteprotection=no"));
     admin.send(&format!("destroyVirtualMachine id={vm} expunge=yes"));
     for line in [
         format!("{firewall} startport=22 endport=22 description=ssh"),
-        format!("{firewall} startport=25 endport= requestid=7f3a"),
-        format!("{firewall} startport=80 endport=80 priority=1 icmptype="),
-        "createSSHKeyPair name=key projectid= account= domainid=".into(),
-        format!("{} networkids={network} securitygroupids= startvm=no", deployment(&ada)),
+        format!("{firewall} startport=25 requestid=7f3a"),
+        format!("{firewall} startport=80 endport=80 priority=1"),
+        format!("{} networkids={network} startvm=no", deployment(&ada)),
     ] {
         ada.send(&line);
     }
@@ -178,8 +180,6 @@ fn unknown_and_empty_parameters_that_real_clients_send_are_accepted() {
         ),
         // Cluster API
         format!("createEgressFirewallRule networkid={network} protocol=icmp icmptype=-1 icmpcode=-1"),
-        // Scripts for the first release
-        "updateConfiguration name=cpu.overprovisioning.factor value=2 clusterid= accountid=".into(),
     ] {
         let mut words = line.split(' ').map(|word| word.replace('+', " "));
         let (command, words): (_, Vec<_>) = (words.next().unwrap(), words.collect());
@@ -198,4 +198,31 @@ fn unknown_and_empty_parameters_that_real_clients_send_are_accepted() {
         431,
         "exactly one zone",
     );
+}
+
+#[test]
+fn terraform_instance_without_a_network_joins_the_shared_one() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    let group = id(&admin.send("createSecurityGroup name=web")["securitygroup"]);
+    let deploy = format!("{} networkids= startvm=false", deployment(&admin));
+    let vms = [format!("{deploy} securitygroupids={group}"), deploy].map(|line| admin.send(&line));
+    let [grouped, plain] = vms.each_ref().map(|it| &it["virtualmachine"]);
+    assert_eq!([grouped, plain].map(|vm| text(&vm["nic"][0]["networkname"])), ["guests", "guests"]);
+    assert_eq!(id(&grouped["securitygroup"][0]), group);
+}
+
+#[test]
+fn user_and_network_names_with_a_space_at_an_end_are_refused() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    let mut user = crate::networks::split(PERSON);
+    user[0].1 = "eve ";
+    user.push(("account", "admin"));
+    assert!(admin.call("createUser", &user).unwrap_err().1.contains("username begins or ends with a space"));
+    let network = admin.create_network("name=app");
+    let refusal = admin.call("updateNetwork", &[("id", &network), ("name", "  ")]).unwrap_err().1;
+    assert!(refusal.contains("name is empty"), "{refusal}");
 }

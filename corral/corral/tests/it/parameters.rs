@@ -77,6 +77,7 @@ const EXTENSIONS: &[(&str, &str)] = &[
     ("listSslCerts", "page"),
     ("listSslCerts", "pagesize"),
     ("lockAccount", "id"),
+    ("registerIso", "details"),
     ("resetConfiguration", "hostid"),
     ("updateConfiguration", "hostid"),
 ];
@@ -227,6 +228,13 @@ fn every_cloudstack_list_filter_is_applied_or_rejected() {
             _ => (&admin, vec![]),
         };
         eventually(command, || has_rows(&user.ok(command, &base)).then_some(()));
+        for parameter in declared(&admin, command) {
+            let name = text(&parameter["name"]);
+            let answer = user.call(command, &with(&base, &[(name.to_owned(), "")]));
+            if answer.is_ok_and(|it| has_rows(&it)) != ["keyword", "zoneid"].contains(&name) {
+                ignored.push(format!("{command} {name}="));
+            }
+        }
         for (name, kind) in parameters.into_iter().filter(|(name, _)| !NOT_FILTERS.contains(name)) {
             // CloudStack ignores this filter too.
             if name == "forvirtualnetwork" && command.starts_with("listVirtualMachines") {

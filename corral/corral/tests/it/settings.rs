@@ -101,7 +101,7 @@ fn scopes_inherit_and_reset(cloud: &Cloud, admin: &User, host: &str) {
     ] {
         admin.refused(&line, 431, said);
     }
-    admin.send(&format!("updateConfiguration {factor} value=4 zoneid= clusterid="));
+    admin.send(&format!("updateConfiguration {factor} value=4 zoneid="));
     let set = |value| admin.call("updateConfiguration", &[("name", "vm.restart.limit"), ("value", value)]);
     assert!(set("7\r").unwrap_err().1.contains("line break"));
     set("+7").unwrap();

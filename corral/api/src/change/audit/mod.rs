@@ -13,6 +13,11 @@ use crate::output::answer::Answer;
 /// The maximum number of events of jobs in one transaction. The API derives the others from their jobs.
 const DERIVED_MAX: usize = 100;
 
+/// Returns the name of the resource `id`, of whatever kind it is.
+pub(crate) fn name_of(world: &World, id: Uuid) -> Option<&str> {
+    Subject::find(world, id, [world; 2])?.name
+}
+
 /// Returns the events of a command. `written` holds the records that `transaction` writes.
 pub(crate) fn events(
     acting: &Acting,

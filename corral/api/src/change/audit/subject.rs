@@ -37,7 +37,7 @@ impl<'a> Subject<'a> {
 
     /// Searches `world` for a resource. Its owner can follow from another record, which a change need not write, so that
     /// record is looked up in all `worlds`.
-    fn find(world: &'a World, id: Uuid, worlds: [&'a World; 2]) -> Option<Self> {
+    pub(super) fn find(world: &'a World, id: Uuid, worlds: [&'a World; 2]) -> Option<Self> {
         let owner_of = |volume| worlds.iter().find_map(|world| Some(world.volume(volume)?.account));
         let found =
             |kind, name: Option<&'a String>, owner| Self { kind, id, name: name.map(String::as_str), owner };

@@ -150,7 +150,12 @@ pub(super) fn backup(request: &Request<'_>, id: BackupId, backup: &Backup) -> re
         zone: zone.map(|(_, zone)| zone.name.clone()),
         accountid: backup.account.to_string(),
         isbackupvmexpunged: world.vms.spec(backup.vm).is_none(),
-        vmdetails: manifest.filter(|_| request.parameters.flag("listvmdetails", false)).map(vm_details),
+        vmdetails: manifest
+            .filter(|_| {
+                request.parameters.declares("listvmdetails")
+                    && request.parameters.flag("listvmdetails", false)
+            })
+            .map(vm_details),
         corralreason: failure.map(shown),
         corralcancelled: backup.is_cancelled && failure.is_some(),
         corralrepair: backup.is_from_repair(),

@@ -90,7 +90,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
             && has_offering(backup.offering)
             && has_repository(Some(backup.repository))
     });
-    keep_named(&mut found, parameters.name_filter("name")?, |(_, backup)| backup.name.as_str().into());
+    keep_named(&mut found, parameters.text("name")?, |(_, backup)| backup.name.as_str().into());
     found.sort_by_cached_key(|&(id, _)| (backup_position(world, id), id));
     if parameters.flag("corralnewestfirst", false) {
         found.reverse();

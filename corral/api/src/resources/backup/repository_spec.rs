@@ -22,11 +22,15 @@ pub(super) const PASSWORD: Parameter = text("corralpassword")
 pub(super) const SETTINGS: &[Parameter] = &[
     text("corralaccesskey").about("The access key ID for S3"),
     text("corralsecretkey").about("The secret access key for S3"),
-    text("corralregion").about("The region of the S3 bucket"),
+    text("corralregion")
+        .empty_clears("The setting is optional, and can be removed")
+        .about("The region of the S3 bucket"),
     text("corralcacert")
+        .empty_clears("The setting is optional, and can be removed")
         .about("The CA certificates for the S3 server, in PEM; the default is each host's CAs"),
     flag("corralreadonly").narrows().about("Whether this cloud only restores from the repository"),
     id("corralprunerid")
+        .empty_clears("The setting is optional, and can be removed")
         .about("The ID of the only host that removes data from the repository (see listHosts)"),
 ];
 
@@ -50,7 +54,7 @@ pub(super) fn read(
         (address, _) => repository_address::normalize(address.unwrap_or_default())?,
     };
     let backend = Backend::of(&address);
-    if !parameters.allows("type", backend.name()) {
+    if parameters.declares("type") && !parameters.allows("type", backend.name()) {
         return Err(invalid!(
             "type",
             "must be {} for this address. Corral mounts no file system, so mount an NFS, CIFS or CephFS share on \

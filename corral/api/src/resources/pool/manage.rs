@@ -33,7 +33,7 @@ pub(crate) const COMMANDS: &[Command] = &[
             text("url").required(),
             id("zoneid").required(),
             long("capacitybytes").narrows(),
-            text("tags"),
+            text("tags").empty_is_omitted("Ansible sends options that are blank"),
         ])
         .only_for(Role::Admin)
         .restricts(&[
@@ -52,7 +52,7 @@ pub(crate) const COMMANDS: &[Command] = &[
             text("name"),
             long("capacitybytes"),
             flag("enabled").about("Whether the resource is enabled"),
-            list("tags"),
+            list("tags").empty_clears("Ansible and Terraform remove a value this way"),
             text("url"),
         ])
         .only_for(Role::Admin)

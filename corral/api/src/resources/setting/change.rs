@@ -40,10 +40,6 @@ pub(super) fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         request.parameters.require("value")?;
     }
     let (setting, scope) = target(request)?;
-    // The first release had these settings, and accepted CloudStack's scope parameters if they were empty.
-    if ![CPU_FACTOR, MEMORY_FACTOR, BALANCE, STRATEGY].contains(&setting.name) {
-        request.parameters.reject_empty(&["clusterid", "storageid", "domainid", "accountid"])?;
-    }
     let text = request.parameters.long_text("value", setting.bytes_max)?.unwrap_or_default();
     let is_catalog = setting.name == IMAGE_CATALOG.definition.name;
     let catalog = is_catalog.then(|| image_catalog::normalize(text)).transpose()?;

@@ -20,16 +20,6 @@ const SCOPE: &[Parameter] = &[
     id("accountid").narrows().about("The ID of an account (see listAccounts)"),
 ];
 
-/// Like [`SCOPE`], for `updateConfiguration`. Its handler accepts empty scopes only for the settings of the first release.
-const UPDATED_SCOPE: &[Parameter] = &[
-    id("zoneid"),
-    id("clusterid").narrows_unless_empty(),
-    id("hostid").narrows(),
-    id("storageid").narrows_unless_empty(),
-    id("domainid").narrows_unless_empty(),
-    id("accountid").narrows_unless_empty().about("The ID of an account (see listAccounts)"),
-];
-
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listConfigurations", "Lists settings", list::settings)
         .takes(&[
@@ -53,8 +43,11 @@ pub(super) const COMMANDS: &[Command] = &[
     .only_for(Role::Admin)
     .returns::<responses::SettingChange>(),
     Command::change("updateConfiguration", "Changes a setting", change::update)
-        .takes(&[text("name").required(), text("value")])
-        .shares(&[UPDATED_SCOPE])
+        .takes(&[
+            text("name").names_existing().required(),
+            text("value").empty_clears("Ansible and Terraform remove a value this way"),
+        ])
+        .shares(&[SCOPE])
         .serialized()
         .only_for(Role::Admin)
         .restricts(&[Unsupported(&["imagestoreuuid", "managementserverid"])])
@@ -65,7 +58,7 @@ pub(super) const COMMANDS: &[Command] = &[
         "Returns a setting to its inherited or default value",
         change::reset,
     )
-    .takes(&[text("name").required()])
+    .takes(&[text("name").names_existing().required()])
     .shares(&[SCOPE])
     .serialized()
     .only_for(Role::Admin)

@@ -45,6 +45,7 @@ pub(in crate::resources) const COMMANDS: &[Command] = &[
             text("name").required(),
             text("url").required(),
             text("checksum").narrows(),
+            map("details").empty_is_omitted("Marvin sends unset details"),
             text("displaytext"),
             // A root administrator's ISO is public by default unless the request has a zone or an OS type.
             flag("ispublic").narrows(),
@@ -67,7 +68,7 @@ pub(in crate::resources) const COMMANDS: &[Command] = &[
             text("name"),
             text("displaytext"),
             id("ostypeid"),
-            map("details"),
+            map("details").empty_is_omitted("Marvin sends unset details"),
             flag("cleanupdetails").about("Whether to remove all details"),
             flag("requireshvm"),
             flag("sshkeyenabled"),

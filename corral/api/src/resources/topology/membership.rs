@@ -24,7 +24,7 @@ pub(crate) const COMMANDS: &[Command] =
             id("clusterid"),
             text("clustername"),
             text("hypervisor"),
-            list("hosttags"),
+            list("hosttags").empty_clears("Ansible and Terraform remove a value this way"),
             text("allocationstate"),
         ])
         .only_for(Role::Admin)

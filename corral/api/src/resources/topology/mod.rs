@@ -67,9 +67,9 @@ fn check_count(kind: &str, count: usize) -> Result<(), ApiError> {
 
 /// Checks that `name` cannot be mistaken for another name. `others` are the names of the other pods or clusters.
 fn check_name(noun: &str, name: &str, mut others: impl Iterator<Item = String>) -> Result<(), ApiError> {
-    if name.trim() != name || name.contains(char::is_control) {
+    if name.contains(char::is_control) {
         return Err(ApiError::parameter(format_args!(
-            "the {noun} name {name:?} must not begin or end with a space, or contain control characters"
+            "the {noun} name {name:?} must not contain control characters"
         )));
     }
     let folded = name.to_lowercase();

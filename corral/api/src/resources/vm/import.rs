@@ -68,7 +68,9 @@ pub(crate) const COMMANDS: &[Command] = &[
     .returns::<responses::Volume>(),
 ];
 
-fn create_vm(request: &Request<'_>) -> Result<Change, ApiError> {
+fn create_vm(given: &Request<'_>) -> Result<Change, ApiError> {
+    // The other parameters of a deployment keep their defaults.
+    let request = &Request { parameters: &given.parameters.with_defaults(&[]), ..*given };
     request.check_zone()?;
     custom_size::check_detail_keys(request.parameters, &deploy::detail_keys())?;
     let account = request.owner()?;

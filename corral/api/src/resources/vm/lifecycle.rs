@@ -32,34 +32,38 @@ pub(crate) const COMMANDS: &[Command] = &[
             id("zoneid").required(),
             text("name"),
             text("displayname"),
-            text("group"),
-            text("keypair"),
-            list("keypairs"),
-            text("userdata"),
+            text("group").empty_is_omitted("Ansible sends options that are blank"),
+            text("keypair").empty_is_omitted("Ansible sends options that are blank"),
+            list("keypairs").empty_is_omitted("CloudStack's web UI sends an empty selection"),
+            text("userdata").empty_is_omitted("Ansible sends options that are blank"),
             text("password")
+                .empty_is_omitted("An empty password asks for a random one")
                 .about("The login password; the default is a random one if the template has passwordenabled"),
-            list("affinitygroupids"),
-            list("affinitygroupnames"),
+            list("affinitygroupids").empty_is_omitted("CloudStack's web UI sends an empty selection"),
+            list("affinitygroupnames").empty_is_omitted("CloudStack's web UI sends an empty selection"),
             flag("startvm").narrows().about("Whether to start the VM; the default is true"),
             long("rootdisksize"),
             id("diskofferingid"),
             long("size"),
             text("boottype").about("BIOS or UEFI"),
-            map("details"),
+            map("details").empty_is_omitted("Marvin sends unset details"),
             flag("copyimagetags").about("Whether the VM gets the tags of its template"),
             id("hostid"),
             id("podid"),
             id("clusterid"),
             list("networkids")
+                .empty_is_omitted("Terraform sends it without network_id")
                 .narrows()
                 .about("The IDs of the VM's networks, the default network first (see listNetworks)"),
-            text("ipaddress"),
+            text("ipaddress").empty_is_omitted("Ansible sends options that are blank"),
             text("macaddress")
-                .narrows_unless_empty()
+                .empty_is_omitted("Ansible sends options that are blank")
+                .narrows()
                 .about("The default NIC's MAC address in a LAN network; only for root administrators"),
-            map("iptonetworklist").narrows().about(
-                "The VM's networks and addresses, as iptonetworklist[0].networkid and iptonetworklist[0].ip",
-            ),
+            map("iptonetworklist")
+                .empty_fields_are_omitted(&["ip", "mac"], "Ansible sends options that are blank")
+                .narrows()
+                .about("The VM's networks and addresses, as iptonetworklist[0].networkid and iptonetworklist[0].ip"),
             list("securitygroupids").narrows(),
             list("securitygroupnames").narrows(),
         ])
@@ -137,7 +141,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         id("virtualmachineid").required(),
         id("templateid"),
         long("rootdisksize"),
-        map("details"),
+        map("details").empty_is_omitted("Marvin sends unset details"),
         flag("expunge"),
     ])
     .asynchronous()

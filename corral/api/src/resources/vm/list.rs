@@ -124,7 +124,7 @@ impl<'a> Filter<'a> {
             instance_group: parameters.id("groupid")?,
             security_group: parameters.text("securitygroupid")?,
             ids: ids.collect::<Result<_, _>>()?,
-            name: parameters.name_filter("name")?,
+            name: parameters.text("name")?,
             keyword: parameters.text("keyword")?.map(str::to_lowercase),
             state: parameters.text("state")?,
             location: Location::new(parameters)?,
@@ -134,7 +134,7 @@ impl<'a> Filter<'a> {
             offering: parameters.id("serviceofferingid")?,
             backup_offering: parameters.id("backupofferingid")?,
             group: parameters.id("affinitygroupid")?,
-            key: parameters.name_filter("keypair")?,
+            key: parameters.text("keypair")?,
             user: parameters.text("userid")?,
             tags: TagFilter::new(parameters)?,
         })

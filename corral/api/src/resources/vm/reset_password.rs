@@ -16,7 +16,9 @@ pub(crate) const COMMANDS: &[Command] =
     &[Command::change(RESET, "Sets the login password of a stopped VM", reset)
         .takes(&[
             id("id").required(),
-            text("password").about("The new password; the default is a random one, which the job returns"),
+            text("password")
+                .empty_is_omitted("An empty password asks for a random one")
+                .about("The new password; the default is a random one, which the job returns"),
         ])
         .asynchronous()
         .event("VM.RESETPASSWORD", "VirtualMachine")

@@ -27,13 +27,13 @@ pub(crate) const COMMANDS: &[Command] = &[
             id("id").required(),
             text("displayname"),
             text("name"),
-            text("group"),
+            text("group").empty_clears("Ansible and Terraform remove a value this way"),
             flag("haenable"),
-            text("userdata"),
+            text("userdata").empty_clears("Ansible and Terraform remove a value this way"),
             id("ostypeid"),
-            list("securitygroupids"),
-            list("securitygroupnames"),
-            map("details").about(
+            list("securitygroupids").empty_clears("Ansible and Terraform remove a value this way"),
+            list("securitygroupnames").empty_clears("Ansible and Terraform remove a value this way"),
+            map("details").empty_is_omitted("Marvin sends unset details").about(
                 "For a stopped VM: details[0].rootDiskController (virtio or sata), details[0].nicAdapter (virtio, e1000e or e1000), details[0].nicSlot (1 to 31, or none) and details[0].hardwareProfile (standard, windows or legacy)",
             ),
             flag("cleanupdetails").about("Whether to remove all details"),
@@ -77,13 +77,17 @@ pub(crate) const COMMANDS: &[Command] = &[
         .event("VM.UPGRADE", "VirtualMachine")
         .returns::<responses::VirtualMachine>(),
     Command::change("updateVMAffinityGroup", "Changes the affinity groups of a stopped VM", regroup)
-        .takes(&[id("id").required(), list("affinitygroupids"), list("affinitygroupnames")])
+        .takes(&[
+            id("id").required(),
+            list("affinitygroupids").empty_clears("Ansible and Terraform remove a value this way"),
+            list("affinitygroupnames").empty_clears("Ansible and Terraform remove a value this way"),
+        ])
         .asynchronous()
         .event("VM.AG.UPDATE", "VirtualMachine")
         .returns::<responses::VirtualMachine>(),
 ];
 
-const SIZE: Parameter = map("details").about(
+const SIZE: Parameter = map("details").empty_is_omitted("Marvin sends unset details").about(
     "For the service offering custom: details[0].cpuNumber, details[0].memory and details[0].cpuSpeed",
 );
 

@@ -80,7 +80,7 @@ fn volumes(request: &Request<'_>) -> Result<Answer, ApiError> {
             && storage.is_none_or(|id| location.is_some_and(|it| describe_location(world, it).0 == id))
     };
     let mut views: Vec<_> = VolumeView::all(world).filter(fits).collect();
-    keep_named(&mut views, parameters.name_filter("name")?, |view| view.name().into());
+    keep_named(&mut views, parameters.text("name")?, |view| view.name().into());
     views.sort_unstable_by_key(|view| (view.spec().map(|spec| spec.created_ms), view.volume.id));
     let explains = caller.role == Role::Admin && parameters.has("id");
     // The answer for a Ceph pool takes a look at every host.
