@@ -16,6 +16,7 @@ use crate::command::{self, Action, COUNT_ONLY, Command, text};
 use crate::context::api::Api;
 use crate::context::request::Request;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
 use crate::output::redaction::redact;
 use crate::parameters::Parameters;
@@ -118,11 +119,10 @@ async fn execute(
 }
 
 fn apis(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let name = request.parameters.text("name")?;
-    let found = available(request.caller).filter(|command| name.is_none_or(|name| name == command.name));
     let all: Vec<_> = available(request.caller).collect();
-    let rows: Vec<_> = found.map(|command| describe_command(command, &all, &RESPONSE_FIELDS)).collect();
-    Ok(Answer::list("api", rows.len(), &rows))
+    List::public(request, available(request.caller))
+        .filter(request.parameters.text("name")?, |command, &name| command.name == name)
+        .unpaged_answer("api", |&command| describe_command(command, &all, &RESPONSE_FIELDS))
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ mod describe;
 mod dispatch;
 mod fuzz;
 mod http;
+mod list;
 mod list_limit;
 mod monitoring;
 mod output;

@@ -38,9 +38,13 @@ impl ListLimit {
         !self.is_late() && !self.is_too_large()
     }
 
+    pub(crate) fn has_size_limit(&self) -> bool {
+        self.0.bytes_max.is_some()
+    }
+
     /// Counts a row of the response.
     pub(crate) fn add(&self, row: &Value) {
-        if self.0.bytes_max.is_some() {
+        if self.has_size_limit() {
             self.0.bytes.fetch_add(encoded_len(row), Ordering::Relaxed);
         }
     }

@@ -12,7 +12,7 @@ use crate::context::acting::Label;
 use crate::context::api::Api;
 use crate::error::ApiError;
 use crate::list_limit::ListLimit;
-use crate::output::rows::is_same_text;
+use crate::output::fields::is_same_text;
 use crate::parameters::Parameters;
 
 /// The value of `projectid` with which a list shows the resources of all projects that the caller may use.
@@ -267,6 +267,12 @@ impl<'a> Request<'a> {
     /// `domainid`, `isrecursive`, `listall` and `projectid` parameters.
     pub(crate) fn owners(&self) -> Result<Owners<'a>, ApiError> {
         self.owners_by(&["id", "ids"])
+    }
+
+    /// Returns the filter that selects all accounts and projects that the caller may access.
+    pub(crate) const fn accessible_owners(&self) -> Owners<'a> {
+        let (world, caller) = (self.world, self.caller);
+        Owners { world, caller, shown: OwnerScope::Everything, has_accounts: true, has_projects: true }
     }
 
     /// Returns the filter that selects whose resources a list command shows. `ids` names the command's

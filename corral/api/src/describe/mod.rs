@@ -46,7 +46,7 @@ pub(crate) use self::restrictions::restrictions;
 pub(crate) use self::tag::{rule_tags, rule_type, tag, tags};
 pub(crate) use self::traffic::traffic;
 pub(crate) use self::traffic_limits::traffic_limits;
-pub(crate) use self::vm::{find_vm, listed_vm, user_data, vm, vm_group_id, vm_in_state};
+pub(crate) use self::vm::{find_vm, instance_name, listed_vm, user_data, vm, vm_group_id, vm_in_state};
 pub(crate) use self::volume::{
     current_volume_jobs, find_volume, volume, volume_size_mib, volume_state, volume_type,
 };

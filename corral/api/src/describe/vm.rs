@@ -26,6 +26,11 @@ pub(crate) fn vm_group_id(vm: &Vm) -> Option<Uuid> {
     Some(derived_id(&format!("group {} of {}", vm.notes.group.as_ref()?, vm.account)))
 }
 
+/// Returns the name of the VM's libvirt domain.
+pub(crate) fn instance_name(id: VmId) -> String {
+    format!("corral-{id}")
+}
+
 /// Builds the API representation of the stored VM `id`. Returns `None` if there is no such VM.
 pub(crate) fn find_vm(world: &World, caller: Caller, id: VmId) -> Option<responses::VirtualMachine> {
     Some(vm(world, caller, id, world.vms.spec(id)?))
@@ -127,7 +132,7 @@ pub(crate) fn vm_in_state(
         rootdeviceid: 0,
         rootdevicetype: "ROOT".into(),
         ipaddress: default_nic.and_then(|nic| world.address_of(nic)).map(|address| address.to_string()),
-        instancename: is_admin.then(|| format!("corral-{id}")),
+        instancename: is_admin.then(|| instance_name(id)),
         passwordenabled: vm.seed.password.is_some(),
         password: None,
         isdynamicallyscalable: false,

@@ -38,18 +38,9 @@ impl Answer {
         Self::new(&QueuedJob { jobid: id.to_string(), id: None })
     }
 
-    /// Creates one page of a list. `count` is the total number of rows on all pages.
-    pub(crate) fn list(name: &str, count: usize, rows: &[impl Serialize]) -> Self {
-        Self::list_of_values(name, count, rows.iter().map(serialize).collect())
-    }
-
-    /// Like [`list`](Self::list), for rows that are already serialized.
-    pub(crate) fn list_of_values(name: &str, count: usize, rows: Vec<Value>) -> Self {
-        let mut answer = if count == 0 { Self::default() } else { Self::named("count", &count) };
-        if !rows.is_empty() {
-            answer.0.insert(name.into(), rows.into());
-        }
-        answer
+    /// Creates the response of a change that CloudStack answers with a list of one row. Lists use `list::List`.
+    pub(crate) fn single_row(name: &str, row: &impl Serialize) -> Self {
+        Self(Map::from_iter([("count".into(), 1.into()), (name.into(), vec![serialize(row)].into())]))
     }
 
     /// Removes the rows from a list response, leaving only `count`.

@@ -38,3 +38,8 @@ pub fn domain_path(world: &World, id: DomainId) -> String {
 pub(crate) fn percent(part: f64, whole: f64) -> Option<String> {
     (whole > 0.0).then(|| format!("{:.2}%", 100.0 * part / whole))
 }
+
+/// Compares two texts as CloudStack's database does, ignoring case.
+pub(crate) fn is_same_text(one: &str, other: &str) -> bool {
+    one.chars().flat_map(char::to_lowercase).eq(other.chars().flat_map(char::to_lowercase))
+}

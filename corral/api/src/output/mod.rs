@@ -5,4 +5,3 @@ pub(crate) mod fields;
 pub(crate) mod host_names;
 pub(crate) mod redaction;
 pub(crate) mod response;
-pub(crate) mod rows;

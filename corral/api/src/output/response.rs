@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn list_is_encoded_as_xml() {
         let zones = serde_json::json!([{ "id": "a", "name": "<&>" }, { "id": "b" }]);
-        let fields = Answer::list("zone", 2, zones.as_array().unwrap());
+        let fields = Answer::new(&serde_json::json!({ "count": 2, "zone": zones }));
         let expected = "<?xml version=\"1.0\" encoding=\"UTF-8\"?><listzonesresponse><count>2</count>\
             <zone><id>a</id><name>&lt;&amp;&gt;</name></zone><zone><id>b</id></zone></listzonesresponse>";
         assert_eq!(xml("listzonesresponse", &fields), expected);

@@ -7,6 +7,7 @@ pub(crate) mod checksum;
 pub(crate) mod host_name;
 pub(crate) mod image_catalog;
 pub(crate) mod lenient_base64;
+pub(crate) mod period;
 pub(crate) mod public_key;
 pub(crate) mod rbd_url;
 pub(crate) mod repository_address;

@@ -26,9 +26,9 @@ use crate::context::networks::{NetworkView, is_held, security_groups};
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
 use crate::output::fields::{domain_name, domain_path};
-use crate::output::rows::{filtered, keep, to_rows};
 use crate::parameters::Parameters;
 use crate::time::{now_ms, time};
 
@@ -104,14 +104,14 @@ pub(super) const COMMANDS: &[Command] = &[
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let (world, owners) = (request.world, request.owners()?);
-    let mut accounts: Vec<_> =
-        world.accounts.iter().filter(|(id, it)| it.project.is_none() && owners.include(**id)).collect();
-    accounts.sort_by_key(|(id, account)| (account.created_ms, **id));
-    let usage = Usage::new(world, now_ms());
-    let mut rows = to_rows(accounts, |(id, account)| describe_account(world, &usage, *id, account));
-    keep(&mut rows, request.parameters, &["accounttype", "state"])?;
-    filtered("account", rows, request.parameters)
+    let (world, usage) = (request.world, Usage::new(request.world, now_ms()));
+    let accounts = world.accounts.specs().filter(|(_, it)| it.project.is_none());
+    List::owned(request, request.owners()?, accounts, |&(id, _)| id)
+        .ids(|&(id, _)| id)
+        .fields(&["accounttype", "state"])
+        .name_and_keyword(&[])
+        .sorted_by(|&(id, account)| (account.created_ms, id))
+        .answer("account", |&(id, account)| describe_account(world, &usage, id, account))
 }
 
 /// Returns the role requested for a new account, and whether it is read-only. Fails if that role has more

@@ -14,8 +14,8 @@ use crate::context::networks::{NetworkView, has_overlay};
 use crate::context::request::Request;
 use crate::context::vpcs::BUILT_IN_ACLS;
 use crate::error::ApiError;
+use crate::list::{Audience, List};
 use crate::output::answer::Answer;
-use crate::output::rows::{filtered, to_rows};
 
 /// The maximum number of ACLs in one VPC.
 const ACLS_MAX: usize = 50;
@@ -91,18 +91,21 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (owners, vpc) = (request.owners_by(&["id", "vpcid", "networkid"])?, request.optional_vpc()?);
     let network =
         parameters.id::<NetworkId>("networkid")?.map(|_| request.network("networkid")).transpose()?;
-    let is_used =
-        |id| network.is_none_or(|it| it.parent(world).and_then(|vpc| vpc.acl_of(it.id)) == Some(id));
-    let mut found: Vec<_> = Found::all(world, acl)
-        .filter(|it| owners.include(it.rule.account) && vpc.is_none_or(|vpc| vpc.id == it.network.id))
-        .filter(|it| is_used(it.id))
-        .collect();
-    found.sort_by_key(|it| (it.rule.created_ms, it.id));
-    let built_in = BUILT_IN_ACLS.into_iter().filter(|(id, ..)| is_used(*id));
-    let mut rows =
-        to_rows(found, |it| describe_acl(Some(&it.network), it.id, &it.action.name, &it.action.description));
-    rows.extend(to_rows(built_in, |(id, name, description)| describe_acl(None, id, name, description)));
-    filtered("networkacllist", rows, parameters)
+    let stored = Found::all(world, acl).map(|it| {
+        (it.id, it.action.name.as_str(), it.action.description.as_str(), Some((it.network, it.rule)))
+    });
+    let built_in = BUILT_IN_ACLS.map(|(id, name, description)| (id, name, description, None));
+    List::owned(request, owners, stored.chain(built_in), |&(.., stored)| {
+        stored.map_or(Audience::Everyone, |(_, rule)| rule.account.into())
+    })
+    .ids(|&(id, ..)| id)
+    .filter(vpc, |&(.., stored), vpc| stored.is_none_or(|(home, _)| home.id == vpc.id))
+    .filter(network, |&(id, ..), it| it.parent(world).and_then(|vpc| vpc.acl_of(it.id)) == Some(id))
+    .name_and_keyword(&["description"])
+    .sorted_by(|&(id, .., stored)| (stored.is_none(), stored.map(|(_, rule)| (rule.created_ms, id))))
+    .answer("networkacllist", |&(id, name, description, stored)| {
+        describe_acl(stored.as_ref().map(|(vpc, _)| vpc), id, name, description)
+    })
 }
 
 /// Rejects the name of a built-in ACL, because clients look those up by name.

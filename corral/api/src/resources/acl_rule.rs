@@ -3,20 +3,20 @@
 //! Each change also rewrites the record of the ACL, which holds the rules' numbers. That record never names a missing rule,
 //! even between two writes of a transaction, because a gateway would block the tier until it has read the rule.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use corral_model::{
     Acl, AclRule, Cidr, Cidr6, Direction, NetworkId, NetworkSpec, Rule, RuleAction, RuleId, Transaction,
-    World,
+    Versioned, World,
 };
 use corral_responses as responses;
 use uuid::Uuid;
 
 use super::acl::{DESCRIPTION_MAX, acl, changeable};
-use super::rule::{ACTIVE, Found, check_rule_count, new_rule};
-use super::tag::TagFilter;
+use super::rule::{ACTIVE, Found, check_rule_count, new_rule, rule_states};
 use crate::change::Change;
-use crate::change::operation::{UserOperation, pending_resources};
+use crate::change::operation::UserOperation;
 use crate::command::{
     Command, Fixed, OWNERS, PAGE, Parameter, Unsupported, flag, id, list, map, number, text,
 };
@@ -26,8 +26,8 @@ use crate::context::vpcs::BUILT_IN_ACLS;
 use crate::derived_id::derived_id;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::{Audience, List};
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, keep, search, to_rows};
 use crate::parameters::{Parameters, addressing, addressing6};
 
 /// The maximum number of rules in one ACL. The gateway evaluates them in turn for every packet.
@@ -104,7 +104,7 @@ fn list_rules(request: &Request<'_>) -> Result<Answer, ApiError> {
     if !has_overlay(world) {
         return Ok(Answer::default());
     }
-    let (owners, tags) = (request.owners_by(&["id", "aclid", "networkid"])?, TagFilter::new(parameters)?);
+    let owners = request.owners_by(&["id", "aclid", "networkid"])?;
     let mut wanted = parameters.id::<RuleId>("aclid")?;
     if parameters.id::<NetworkId>("networkid")?.is_some() {
         // CloudStack's Kubernetes provider also lists the rules of networks outside VPCs.
@@ -115,37 +115,55 @@ fn list_rules(request: &Request<'_>) -> Result<Answer, ApiError> {
             return Ok(Answer::default());
         }
     }
-    let mut lists: Vec<_> = Found::all(world, acl)
-        .filter(|list| owners.include(list.rule.account) && wanted.is_none_or(|wanted| wanted == list.id))
-        .collect();
-    lists.sort_by_key(|list| (list.rule.created_ms, list.id));
-    let (pending, mut found) = (pending_resources(world), Vec::new());
-    for (list, (&number, &id)) in
-        lists.iter().flat_map(|list| list.action.rules.iter().map(move |it| (list, it)))
-    {
-        let rule =
-            list.network.entry.and_then(|entry| entry.rules.get(&id)).filter(|it| tags.matches(&it.notes));
-        let Some((rule, action)) = rule.and_then(|rule| Some((rule, acl_rule(&rule.action)?))) else {
-            continue;
+    let built_in =
+        BUILT_IN_ACLS.into_iter().filter(|it| Some(it.0) == wanted).map(|(id, name, _)| (id, name, None));
+    let lists = Found::all(world, acl).map(|it| (it.id, it.action.name.as_str(), Some(it))).chain(built_in);
+    let state = rule_states(world);
+    List::owned(request, owners, lists, |(.., it)| {
+        it.as_ref().map_or(Audience::Everyone, |it| it.rule.account.into())
+    })
+    .among(wanted, |&(id, ..)| id)
+    .sorted_by(|(id, _, stored)| (stored.as_ref().map(|it| it.rule.created_ms), *id))
+    .flat_map(|(id, name, stored)| ListedRule::all(id, name, stored))?
+    .ids(|it| it.position.0)
+    .tags(|it| Some(&it.stored?.1.notes))
+    .fields(&["action", "protocol", "traffictype"])
+    .keyword_in(&["protocol", "cidrlist", "reason"])
+    .answer("networkacl", |it| match it.stored {
+        Some((list, rule)) => responses::AclRule {
+            state: state(it.position.0).into(),
+            ..describe_stored(world, list, it.position, rule, &it.action)
+        },
+        None => describe_rule(it.list_name, it.position, &it.action),
+    })
+}
+
+/// A rule of a stored or a built-in ACL.
+struct ListedRule<'a> {
+    list_name: &'a str,
+    /// The rule's ID and number.
+    position: (RuleId, u32),
+    action: Cow<'a, AclRule>,
+    stored: Option<(&'a Acl, &'a Versioned<Rule>)>,
+}
+
+impl<'a> ListedRule<'a> {
+    /// Returns the rules of the ACL `id` in their order.
+    fn all(id: RuleId, list_name: &'a str, stored: Option<Found<'a, Acl>>) -> Vec<Self> {
+        let Some(list) = stored else {
+            let rules = (1..).zip(Acl::built_in_rules(id).into_iter().flatten()).map(|(number, rule)| {
+                let position = (derived_id(&format!("{id} {number}")).into(), number);
+                Self { list_name, position, action: Cow::Owned(rule), stored: None }
+            });
+            return rules.collect();
         };
-        let state = if pending.contains(&id.into()) { "Add" } else { ACTIVE };
-        found.push((state, list.action, (id, number), rule, action));
+        let rules = list.action.rules.iter().filter_map(|(&number, &id)| {
+            let rule = list.network.entry?.rules.get(&id)?;
+            let action = Cow::Borrowed(acl_rule(&rule.action)?);
+            Some(Self { list_name, position: (id, number), action, stored: Some((list.action, rule)) })
+        });
+        rules.collect()
     }
-    let mut rows = to_rows(found, |(state, list, position, rule, action)| responses::AclRule {
-        state: state.into(),
-        ..describe_stored(world, list, position, rule, action)
-    });
-    for (list, name, _) in
-        BUILT_IN_ACLS.into_iter().filter(|it| Some(it.0) == wanted && !parameters.is_set("tags"))
-    {
-        let rules = (1..).zip(Acl::built_in_rules(list).into_iter().flatten());
-        rows.extend(to_rows(rules, move |(it, rule)| {
-            describe_rule(name, (derived_id(&format!("{list} {it}")).into(), it), &rule)
-        }));
-    }
-    keep(&mut rows, parameters, &["id", "action", "protocol", "traffictype"])?;
-    search(&mut rows, parameters, &["protocol", "cidrlist", "reason"])?;
-    Ok(Page::from_parameters(parameters)?.of("networkacl", rows))
 }
 
 /// Returns whether the parameter `name` is the `other` of two words, rather than the `usual` one.

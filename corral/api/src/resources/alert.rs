@@ -13,8 +13,9 @@ use crate::change::Change;
 use crate::command::{Command, Kind, PAGE, Parameter, date, id, list, parameter, text};
 use crate::context::request::Request;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, id_filter, period};
+use crate::parameters::period::period;
 use crate::time::{now_ms, time};
 
 /// The maximum number of alerts that one command rewrites, which keeps its transaction small enough.
@@ -82,19 +83,13 @@ fn has_type(alert: &Alert, wanted: Option<&str>) -> bool {
 }
 
 fn alerts(request: &Request<'_>, is_listed: fn(&Alert) -> bool) -> Result<Answer, ApiError> {
-    let parameters = request.parameters;
-    let (has_id, name, wanted) = (id_filter(parameters)?, parameters.text("name")?, parameters.text("type")?);
-    let keyword = parameters.text("keyword")?.map(str::to_lowercase);
-    let found = request.world.alerts.specs().filter(|&(id, alert)| {
-        is_listed(alert)
-            && has_id(id.into())
-            && has_type(alert, wanted)
-            && name.is_none_or(|name| alert.name.eq_ignore_ascii_case(name))
-            && keyword.as_ref().is_none_or(|keyword| alert.summary.to_lowercase().contains(keyword))
-    });
-    let mut found: Vec<_> = found.collect();
-    found.sort_unstable_by_key(|&(id, alert)| Reverse((alert.raised_ms, id)));
-    Ok(Page::from_parameters(parameters)?.render("alert", found, |(id, alert)| describe_alert(id, alert)))
+    List::for_root_admins(request, request.world.alerts.specs().filter(|(_, alert)| is_listed(alert)))
+        .ids(|&(id, _)| id)
+        .filter(request.parameters.text("type")?, |(_, alert), &wanted| has_type(alert, Some(wanted)))
+        .text("name", |&(_, alert)| &alert.name)
+        .keyword(|(_, alert), keyword| keyword.is_in(&[&alert.summary]))
+        .sorted_by(|&(id, alert)| Reverse((alert.raised_ms, id)))
+        .answer("alert", |&(id, alert)| describe_alert(id, alert))
 }
 
 /// Returns the alerts that the parameters of `archiveAlerts` or `deleteAlerts` select.

@@ -16,8 +16,8 @@ use crate::command::{Command, PAGE, flag, id, text};
 use crate::context::request::Request;
 use crate::derived_id::derived_id;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{CommonFilter, Page, field_filter, filtered, to_rows};
 use crate::parameters::webhook_input::{origin, webhook_key};
 use crate::time::{now_ms, time};
 
@@ -111,10 +111,11 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
 }
 
 fn webhooks(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let mut all: Vec<_> = request.world.webhooks.specs().collect();
-    all.sort_unstable_by_key(|&(_, webhook)| &webhook.name);
-    let rows = to_rows(all, |(id, webhook)| describe_webhook(request.world, id, webhook));
-    filtered("webhook", rows, request.parameters)
+    List::for_root_admins(request, request.world.webhooks.specs())
+        .ids(|&(id, _)| id)
+        .name_and_keyword(&[])
+        .sorted_by(|&(_, webhook)| &webhook.name)
+        .answer("webhook", |&(id, webhook)| describe_webhook(request.world, id, webhook))
 }
 
 fn existing(request: &Request<'_>) -> Result<WebhookId, ApiError> {
@@ -149,18 +150,18 @@ const fn state_name(state: DeliveryState) -> &'static str {
 }
 
 fn deliveries(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let (world, parameters) = (request.world, request.parameters);
-    let filter = CommonFilter::new(parameters)?.with_state(parameters.text("state")?);
-    let has_webhook = field_filter(parameters, "webhookid")?;
-    let found = world.deliveries.specs().filter_map(|(id, delivery)| {
-        let is_wanted = has_webhook(Some(delivery.webhook))
-            && filter.matches(id.into(), || (&delivery.alert.kind, state_name(delivery.state)));
-        Some((id, delivery, world.webhooks.get(&delivery.webhook).filter(|_| is_wanted)?))
-    });
-    let mut found: Vec<_> = found.collect();
-    found.sort_unstable_by_key(|&(id, delivery, _)| Reverse((delivery.sequence, id)));
-    let page = Page::from_parameters(parameters)?;
-    Ok(page.render("delivery", found, |(id, delivery, webhook)| describe_delivery(id, delivery, webhook)))
+    let world = request.world;
+    let all =
+        world.deliveries.specs().filter_map(|(id, it)| Some((id, it, world.webhooks.get(&it.webhook)?)));
+    List::for_root_admins(request, all)
+        .ids(|&(id, ..)| id)
+        .reference("webhookid", |(_, delivery, _)| Some(delivery.webhook))
+        .text("state", |(_, delivery, _)| state_name(delivery.state))
+        .keyword(|(_, delivery, _), keyword| {
+            keyword.is_in(&[&delivery.alert.kind, state_name(delivery.state)])
+        })
+        .sorted_by(|&(id, delivery, _)| Reverse((delivery.sequence, id)))
+        .answer("delivery", |&(id, delivery, webhook)| describe_delivery(id, delivery, webhook))
 }
 
 fn describe_webhook(world: &World, id: WebhookId, webhook: &Webhook) -> responses::AlertWebhook {

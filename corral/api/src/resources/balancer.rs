@@ -12,7 +12,7 @@ use corral_planner::certificate::{Validity, validity};
 use corral_responses as responses;
 use uuid::Uuid;
 
-use super::rule::{ACTIVE, Address, Found, public_ip};
+use super::rule::{ACTIVE, Address, Found, public_ip, rule_states};
 use crate::change::Change;
 use crate::change::operation::UserOperation;
 use crate::command::{
@@ -22,8 +22,8 @@ use crate::context::networks::{NetworkView, address_in, as_secondary, has_overla
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, filtered, keep, to_rows};
 use crate::parameters::Parameters;
 use crate::parameters::addressing::{self, required_port};
 use crate::time::now_ms;
@@ -209,16 +209,16 @@ fn list_balancers(request: &Request<'_>) -> Result<Answer, ApiError> {
     if !has_overlay(request.world) {
         return Ok(Answer::default());
     }
-    let member: Option<VmId> = request.parameters.id("virtualmachineid")?;
-    let mut found = Found::listed(request, "publicipid", balancer)?;
-    found.retain(|(_, found)| member.is_none_or(|vm| found.action.members.contains(&vm)));
-    let mut rows = to_rows(found, |(state, found)| responses::LoadBalancer {
-        state: state.into(),
-        corralreason: problem(request.world, &found),
-        ..describe_balancer(request.world, &found.network, found.id, found.rule, found.action)
-    });
-    keep(&mut rows, request.parameters, &["zoneid"])?;
-    filtered("loadbalancerrule", rows, request.parameters)
+    let state = rule_states(request.world);
+    Found::listed(request, "publicipid", balancer)?
+        .relation("virtualmachineid", |found, vm: VmId| found.action.members.contains(&vm))
+        .fields(&["zoneid"])
+        .name_and_keyword(&["description"])
+        .answer("loadbalancerrule", |found| responses::LoadBalancer {
+            state: state(found.id).into(),
+            corralreason: problem(request.world, found),
+            ..describe_balancer(request.world, &found.network, found.id, found.rule, found.action)
+        })
 }
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -409,7 +409,7 @@ fn list_members(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (found, world, parameters) =
         (Found::requested(request, "id", balancer)?, request.world, request.parameters);
     let (members, lists_members) = (&found.action.members, parameters.flag("applied", true));
-    let mut vms: Vec<_> = if lists_members {
+    let vms: Vec<_> = if lists_members {
         members.iter().filter_map(|&id| Some((id, world.vms.spec(id)?))).collect()
     } else {
         let address =
@@ -417,24 +417,20 @@ fn list_members(request: &Request<'_>) -> Result<Answer, ApiError> {
         let others = world.vms.specs().filter(|(id, _)| !members.contains(id));
         others.filter(|(id, vm)| address.target_address(world, *id, vm).is_some()).collect()
     };
-    if let Some(keyword) = parameters.text("keyword")?.map(str::to_lowercase) {
-        vms.retain(|(_, vm)| {
-            [&vm.name, &vm.display_name].iter().any(|name| name.to_lowercase().contains(&keyword))
-        });
-    }
-    vms.sort_by_key(|(id, vm)| (vm.created_ms, *id));
+    let list = List::accessible(request, vms, |(_, vm)| vm.account)
+        .keyword(|(_, vm), keyword| keyword.is_in(&[&vm.name, &vm.display_name]))
+        .sorted_by(|&(id, vm)| (vm.created_ms, id));
     let member = |id, vm| responses::LoadBalancerMember {
         vm: describe::vm(world, request.caller, id, vm),
         corralstate: lists_members.then(|| member_state(world, &found, id).into()),
     };
-    let page = Page::from_parameters(parameters)?;
     if !parameters.flag("lbvmips", false) {
-        return Ok(page.render("loadbalancerruleinstance", vms, |(id, vm)| member(id, vm)));
+        return list.answer("loadbalancerruleinstance", |&(id, vm)| member(id, vm));
     }
-    Ok(page.render("lbrulevmidip", vms, |(id, vm)| responses::LoadBalancerMemberAddresses {
+    list.answer("lbrulevmidip", |&(id, vm)| responses::LoadBalancerMemberAddresses {
         loadbalancerruleinstance: member(id, vm),
         lbvmipaddresses: member_address(world, &found, id).iter().map(ToString::to_string).collect(),
-    }))
+    })
 }
 
 /// A load balancer and the health of its members.

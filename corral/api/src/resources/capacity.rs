@@ -8,8 +8,8 @@ use crate::command::{Command, PAGE, flag, id, number, text};
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, keep, search, to_rows};
 
 pub(super) const COMMANDS: &[Command] =
     &[Command::read("listCapacity", "Lists the total and allocated memory, CPU and storage", list)
@@ -49,15 +49,13 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         }
         capacities.sort_by(|a, b| describe::percent_used(b).total_cmp(&describe::percent_used(a)));
     }
-    let mut rows = to_rows(capacities, |capacity| responses::ZoneCapacity {
+    let list = List::for_root_admins(request, capacities).fields(&["type", "zoneid"]).keyword_in(&["name"]);
+    list.answer("capacity", |capacity| responses::ZoneCapacity {
         capacityallocated: capacity.capacityused,
-        capacity,
+        capacity: capacity.clone(),
         zoneid: zoneid.to_string(),
         zonename: zone.name.clone(),
         podid: area.pod.map(|id| id.to_string()),
         clusterid: area.cluster.map(|id| id.to_string()),
-    });
-    keep(&mut rows, parameters, &["type", "zoneid"])?;
-    search(&mut rows, parameters, &["name"])?;
-    Ok(Page::from_parameters(parameters)?.of("capacity", rows))
+    })
 }

@@ -12,8 +12,8 @@ use crate::context::request::Request;
 use crate::context::volumes::SIZE_MAX_GIB;
 use crate::describe::{OsType, RELEASE};
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{filtered, to_rows};
 
 pub(super) const CAPABILITIES: &[Command] =
     &[Command::read("listCapabilities", "Lists the capabilities of this cloud", capabilities)
@@ -50,24 +50,27 @@ fn hypervisors(request: &Request<'_>) -> Result<Answer, ApiError> {
     if !request.parameters.allows("zoneid", "-1") {
         request.check_zone()?;
     }
-    Ok(Answer::list("hypervisor", 1, &[responses::Hypervisor { name: "KVM".into() }]))
+    List::public(request, ["KVM"])
+        .unpaged_answer("hypervisor", |&name| responses::Hypervisor { name: name.into() })
 }
 
 fn os_types(request: &Request<'_>) -> Result<Answer, ApiError> {
     let wanted = request.parameters.text("description")?.unwrap_or_default().to_lowercase();
     // Terraform and Packer need a single match, so a complete name does not also match the longer ones.
     let is_complete = OsType::all().iter().any(|os| os.name.to_lowercase() == wanted);
-    let found = OsType::all().iter().filter(|os| {
-        let name = os.name.to_lowercase();
-        if is_complete { name == wanted } else { name.contains(&wanted) }
-    });
-    let rows = to_rows(found, |os| responses::OsType {
-        id: os.id.clone(),
-        name: os.name.clone(),
-        description: os.name.clone(),
-        isuserdefined: false,
-    });
-    filtered("ostype", rows, request.parameters)
+    List::public(request, OsType::all())
+        .only(|os| {
+            let name = os.name.to_lowercase();
+            if is_complete { name == wanted } else { name.contains(&wanted) }
+        })
+        .id_field()
+        .name_and_keyword(&[])
+        .answer("ostype", |os| responses::OsType {
+            id: os.id.clone(),
+            name: os.name.clone(),
+            description: os.name.clone(),
+            isuserdefined: false,
+        })
 }
 
 fn describe_capabilities(world: &World, caller: Caller) -> responses::Capabilities {

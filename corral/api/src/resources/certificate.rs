@@ -25,8 +25,8 @@ use crate::context::networks::is_held;
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{filtered, to_rows};
 use crate::parameters::Parameters;
 use crate::time::{now_ms, time};
 
@@ -201,20 +201,16 @@ fn users<'a>(world: &'a World, id: CertificateId, certificate: &Certificate) -> 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, parameters) = (request.world, request.parameters);
     let owners = request.owners_by(&["certid", "lbruleid", "accountid"])?;
-    let (wanted, account) =
-        (parameters.id::<CertificateId>("certid")?, parameters.id::<AccountId>("accountid")?);
     let rule =
         parameters.is_set("lbruleid").then(|| Found::requested(request, "lbruleid", balancer)).transpose()?;
-    let found = world.certificates.specs().filter(|&(id, certificate)| {
-        owners.include(certificate.account)
-            && wanted.is_none_or(|wanted| wanted == id)
-            && account.is_none_or(|account| account == certificate.account)
-            && rule.as_ref().is_none_or(|rule| rule.action.certificate == Some(id))
-    });
-    let mut found: Vec<_> = found.collect();
-    found.sort_by_key(|(id, certificate)| (certificate.created_ms, *id));
-    let rows = to_rows(found, |(id, certificate)| describe_certificate(world, id, certificate));
-    filtered("sslcert", rows, parameters)
+    List::owned(request, owners, world.certificates.specs(), |(_, certificate)| certificate.account)
+        .ids(|&(id, _)| id)
+        .among(parameters.id::<CertificateId>("certid")?, |&(id, _)| id)
+        .relation("accountid", |(_, certificate), account: AccountId| certificate.account == account)
+        .filter(rule, |&(id, _), rule| rule.action.certificate == Some(id))
+        .name_and_keyword(&[])
+        .sorted_by(|&(id, certificate)| (certificate.created_ms, id))
+        .answer("sslcert", |&(id, certificate)| describe_certificate(world, id, certificate))
 }
 
 /// Returns a transaction that fails if one of the load balancers in `rules` differs from the cached one.

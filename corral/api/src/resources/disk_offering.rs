@@ -18,9 +18,9 @@ use crate::context::request::Request;
 use crate::context::volumes::size_mib;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
 use crate::output::fields::{comma_list, labels};
-use crate::output::rows::{filtered, keep, to_rows};
 use crate::parameters::Parameters;
 use crate::time::{now_ms, time};
 
@@ -210,26 +210,24 @@ fn offerings(request: &Request<'_>) -> Result<Answer, ApiError> {
     }
     let volume = parameters.is_set("volumeid").then(|| request.volume("volumeid")).transpose()?;
     let location = parameters.id("storageid")?.map(|id| request.location("storageid", id)).transpose()?;
-    let mut offerings: Vec<_> = world.disk_offerings.specs().collect();
-    offerings.retain(|(_, offering)| {
-        location.is_none_or(|location| check_allows(world, &offering.storage, location).is_ok())
-            && volume.is_none_or(|view| offering.size_mib.is_none_or(|size| size >= view.volume.size_mib))
-    });
-    // Libcloud takes the first offering that fits, so fixed sizes come before customized ones, and write-back
-    // comes last.
-    offerings.sort_by_key(|(id, offering)| {
-        let key = offering.notes.settings.get("sortkey").and_then(Value::as_i64);
-        let size_mib = offering.size_mib.unwrap_or(u64::MAX);
-        (key.unwrap_or(0), offering.is_write_back(), size_mib, offering.created_ms, *id)
-    });
-    let mut rows = to_rows(offerings, |(id, offering)| describe_offering(id, offering));
-    keep(&mut rows, parameters, &["storagetype"])?;
-    match parameters.text("state")? {
-        None => rows.retain(|row| row.field("state") == "Active"),
-        Some(state) if state.eq_ignore_ascii_case("all") => {}
-        Some(_) => keep(&mut rows, parameters, &["state"])?,
-    }
-    filtered("diskoffering", rows, parameters)
+    let state = parameters.text("state")?.unwrap_or("Active");
+    List::public(request, world.disk_offerings.specs())
+        .ids(|&(id, _)| id)
+        .filter(location, |(_, offering), &location| check_allows(world, &offering.storage, location).is_ok())
+        .filter(volume, |(_, offering), view| {
+            offering.size_mib.is_none_or(|size| size >= view.volume.size_mib)
+        })
+        .fields(&["storagetype"])
+        .field_is("state", Some(state).filter(|it| !it.eq_ignore_ascii_case("all")))
+        .name_and_keyword(&[])
+        // Libcloud takes the first offering that fits, so fixed sizes come before customized ones, and write-back
+        // comes last.
+        .sorted_by(|&(id, offering)| {
+            let key = offering.notes.settings.get("sortkey").and_then(Value::as_i64);
+            let size_mib = offering.size_mib.unwrap_or(u64::MAX);
+            (key.unwrap_or(0), offering.is_write_back(), size_mib, offering.created_ms, id)
+        })
+        .answer("diskoffering", |&(id, offering)| describe_offering(id, offering))
 }
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {

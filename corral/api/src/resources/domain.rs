@@ -7,15 +7,14 @@ use corral_responses as responses;
 use uuid::Uuid;
 
 use super::cleanup::{self, CLEANUP};
-use crate::auth::caller::is_within;
 use crate::change::Change;
 use crate::command::{Command, PAGE, Unsupported, flag, id, number, text};
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::{Audience, List};
 use crate::output::answer::Answer;
 use crate::output::fields::{domain_name, domain_path};
-use crate::output::rows::{filtered, keep, to_rows};
 use crate::time::{now_ms, time};
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -53,22 +52,19 @@ pub(super) const COMMANDS: &[Command] = &[
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, caller) = (request.world, request.caller);
     let shows_all = request.parameters.flag("listall", false) || request.parameters.has("id");
-    let is_shown = |id: DomainId| match caller.role {
-        Role::Admin => true,
-        Role::DomainAdmin if shows_all => is_within(world, id, caller.domain),
-        _ => id == caller.domain,
-    };
-    let mut domains: Vec<_> = world.domains.iter().filter(|(id, _)| is_shown(**id)).collect();
-    domains.sort_by_key(|(id, domain)| (domain.created_ms, **id));
     let usage = Usage::new(world, now_ms());
-    let mut rows = to_rows(domains, |(id, domain)| {
-        let mut row = describe_domain(world, &usage, *id, domain);
-        // A domain's usage includes that of other accounts.
-        row.quotas.take_if(|_| caller.role == Role::User);
-        row
-    });
-    keep(&mut rows, request.parameters, &["level"])?;
-    filtered("domain", rows, request.parameters)
+    List::accessible(request, world.domains.specs(), |&(id, _)| Audience::Domain(id))
+        .ids(|&(id, _)| id)
+        .only(|&(id, _)| shows_all || caller.role == Role::Admin || id == caller.domain)
+        .fields(&["level"])
+        .name_and_keyword(&[])
+        .sorted_by(|&(id, domain)| (domain.created_ms, id))
+        .answer("domain", |&(id, domain)| {
+            let mut row = describe_domain(world, &usage, id, domain);
+            // A domain's usage includes that of other accounts.
+            row.quotas.take_if(|_| caller.role == Role::User);
+            row
+        })
 }
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {

@@ -25,10 +25,11 @@ use crate::context::request::Request;
 use crate::context::volumes::VolumeView;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
 use crate::output::host_names::hide_host_names;
-use crate::output::rows::{Page, period};
 use crate::parameters::Parameters;
+use crate::parameters::period::period;
 use crate::time::{now_ms, time};
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -73,77 +74,67 @@ const SYSTEM: &str = "system";
 const HIDDEN_REASON: &str = "A root administrator can see the reason.";
 
 /// Returns the events that satisfy `is_wanted`, in no particular order.
-fn find(world: &World, now_ms: i64, is_wanted: impl Fn(&LogEntry) -> bool) -> Vec<Cow<'_, LogEntry>> {
+fn all<'a>(world: &'a World, vms: &'a KnownVms<'a>, now_ms: i64) -> impl Iterator<Item = Cow<'a, LogEntry>> {
     let has_expired = has_event_expired(world, now_ms);
-    let is_new = |at_ms, id: Uuid| !world.events.contains_key(&LogEntryId::of(at_ms, id));
-    let vms = known_vms(world);
-    let jobs = world.jobs.specs().filter(|(id, job)| is_new(job.created_ms, (*id).into()));
-    let jobs = jobs.filter(|(id, _)| !world.receipts.contains_key(id)).filter_map(|(id, job)| {
+    let is_new = move |at_ms, id: Uuid| !world.events.contains_key(&LogEntryId::of(at_ms, id));
+    let jobs = world.jobs.specs().filter(move |(id, job)| is_new(job.created_ms, (*id).into()));
+    let jobs = jobs.filter(move |(id, _)| !world.receipts.contains_key(id)).filter_map(move |(id, job)| {
         entries::of_job(id, job, |vm| Some(vms.get(&vm)?.0)).or_else(|| of_scheduled_snapshot(world, id, job))
     });
-    let receipts =
-        world.receipts.specs().filter(|(id, it)| is_new(entries::receipt_time(world, *id, it), (*id).into()));
-    let receipts = receipts.filter_map(|(id, receipt)| entries::of_receipt(world, id, receipt));
-    let histories = vms.iter().flat_map(|(&id, &(vm, history))| {
+    let receipts = world
+        .receipts
+        .specs()
+        .filter(move |(id, it)| is_new(entries::receipt_time(world, *id, it), (*id).into()));
+    let receipts = receipts.filter_map(move |(id, receipt)| entries::of_receipt(world, id, receipt));
+    let histories = vms.iter().flat_map(move |(&id, &(vm, history))| {
         let events = history.into_iter().chain([&vm.notes.changes]).flat_map(VmEvents::iter);
         let events =
             events.filter(move |it| !has_expired(it.at_ms) && is_new(it.at_ms, entries::history_id(id, it)));
         events.map(move |event| entries::of_history(id, vm, event))
     });
-    let logged = world.events.values().filter(|entry| !has_expired(entry.at_ms) && !entry.is_deleted);
+    let logged = world.events.values().filter(move |entry| !has_expired(entry.at_ms) && !entry.is_deleted);
     let derived = jobs.chain(receipts).chain(histories).map(Cow::Owned);
-    logged.map(|entry| Cow::Borrowed(&entry.record)).chain(derived).filter(|entry| is_wanted(entry)).collect()
+    logged.map(|entry| Cow::Borrowed(&entry.record)).chain(derived)
 }
 
 fn events(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, parameters, role) = (request.world, request.parameters, request.caller.role);
     let (owners, now_ms) = (request.owners_by(&["id", "startid", "resourceid"])?, now_ms());
-    let (page, matches) = (Page::from_parameters(parameters)?, filter(request, now_ms)?);
-    let mut rows = find(world, now_ms, |entry| {
-        owners.include(entry.owner) && parameters.list_limit().allows_row() && matches(entry)
-    });
-    // The log is already in order, which a stable sort exploits.
-    rows.sort_by_key(|entry| Reverse((entry.at_ms, entry.id)));
-    Ok(page.render("event", rows, |entry| describe_event(world, role, &entry)))
-}
-
-fn filter<'a>(request: &Request<'a>, now_ms: i64) -> Result<impl Fn(&LogEntry) -> bool + use<'a>, ApiError> {
-    let (world, parameters, role) = (request.world, request.parameters, request.caller.role);
-    let (period, pending) = (period(parameters)?, pending_period(parameters, now_ms)?);
-    // CloudStack's `startid` selects all events of one operation. Corral has one event per operation, so it
-    // acts like `id`.
-    let ids: [Option<Uuid>; 2] = [parameters.id("id")?, parameters.id("startid")?];
+    let (vms, period) = (known_vms(world), period(parameters)?);
     let resource = parameters.text("resourceid")?.map(|id| Uuid::try_parse(id).ok());
     let resource_type =
         parameters.text("resourcetype")?.map(|kind| if is_vm_type(kind) { VmId::KIND } else { kind });
-    let keyword = parameters.text("keyword")?.map(str::to_lowercase);
-    let [kinds, levels, states] = ["type", "level", "state"].map(|name| parameters.list(name));
     let is_archived = parameters.flag("archived", false);
-    let needs_progress = pending.is_some() || keyword.is_some() || !levels.is_empty() || !states.is_empty();
-    Ok(move |entry: &LogEntry| {
-        let allows =
-            |given: &[&str], value: &str| given.iter().all(|given| given.eq_ignore_ascii_case(value));
-        let has_progress = || {
-            let (state, level, description) = progress(world, role, entry);
-            let mentions = |keyword: &String| {
-                [&*entry.kind, level, &*description].iter().any(|text| text.to_lowercase().contains(keyword))
-            };
-            pending.as_ref().is_none_or(|pending| state != "Completed" && pending.contains(&entry.at_ms))
-                && allows(&levels, level)
-                && allows(&states, state)
-                && keyword.as_ref().is_none_or(mentions)
-        };
-        let about = entry.resource.as_ref();
-        entry.is_archived == is_archived
-            && period.contains(&entry.at_ms)
-            && ids.iter().flatten().all(|id| *id == entry.id)
-            && resource
-                .is_none_or(|id| about.zip(id).is_some_and(|(it, id)| it.id == id || it.vm == Some(id)))
-            && resource_type.is_none_or(|kind| about.is_some_and(|it| kind.eq_ignore_ascii_case(&it.kind)))
-            && allows(&kinds, &entry.kind)
-            && (!needs_progress || has_progress())
-    })
+    List::owned(request, owners, all(world, &vms, now_ms), |entry| entry.owner)
+        .among(parameters.id::<Uuid>("id")?, |entry| entry.id)
+        // CloudStack's `startid` selects all events of one operation. Corral has one event per operation, so it
+        // acts like `id`.
+        .among(parameters.id::<Uuid>("startid")?, |entry| entry.id)
+        .only_slowly(|entry| entry.is_archived == is_archived && period.contains(&entry.at_ms))
+        .filter(resource, |entry, &id| {
+            entry.resource.as_ref().zip(id).is_some_and(|(it, id)| it.id == id || it.vm == Some(id))
+        })
+        .filter(resource_type, |entry, kind| {
+            entry.resource.as_ref().is_some_and(|it| kind.eq_ignore_ascii_case(&it.kind))
+        })
+        .filter(parameters.text("type")?, |entry, kind| kind.eq_ignore_ascii_case(&entry.kind))
+        .filter(pending_period(parameters, now_ms)?, |entry, pending| {
+            pending.contains(&entry.at_ms) && progress(world, role, entry).0 != "Completed"
+        })
+        .text("state", |entry| progress(world, role, entry).0)
+        .filter(parameters.text("level")?, |entry, level| {
+            level.eq_ignore_ascii_case(progress(world, role, entry).1)
+        })
+        .keyword(|entry, keyword| {
+            let (_, level, description) = progress(world, role, entry);
+            keyword.is_in(&[&entry.kind, level, &description])
+        })
+        .sorted_by(|entry| Reverse((entry.at_ms, entry.id)))
+        .answer("event", |entry| describe_event(world, role, entry))
 }
+
+/// The existing and the recently expunged VMs, each with its history.
+type KnownVms<'a> = BTreeMap<VmId, (&'a Vm, Option<&'a VmEvents>)>;
 
 /// Returns the range of start times selected by the `entrytime` and `duration` parameters of `listEvents`.
 /// They select unfinished operations that began at most `entrytime` and at least `duration` seconds ago.
@@ -160,7 +151,7 @@ fn pending_period(parameters: &Parameters, now_ms: i64) -> Result<Option<RangeIn
 
 /// Returns all VMs, each with the events that the controller recorded for it. Includes the VMs that a job has
 /// removed, until that job expires.
-fn known_vms(world: &World) -> BTreeMap<VmId, (&Vm, Option<&VmEvents>)> {
+fn known_vms(world: &World) -> KnownVms<'_> {
     let removed = world.jobs.values().filter_map(|job| {
         let remains = job.outcome.as_ref()?.remains.as_ref()?;
         Some((job.target.id()?, (&remains.vm, Some(&remains.place.history))))
@@ -212,11 +203,11 @@ fn progress<'a>(world: &World, role: Role, entry: &'a LogEntry) -> (&'static str
 const OTHER_TYPES: &[&str] =
     &["DISABLE.PS", "ENABLE.PS", "NIC.UPDATE", "QUORUM.CHANGE", "USER.LOGIN", "USER.LOGOUT"];
 
-fn types(_: &Request<'_>) -> Result<Answer, ApiError> {
+fn types(request: &Request<'_>) -> Result<Answer, ApiError> {
     let declared = super::TABLES.iter().copied().flatten().filter(|command| !command.is_reading);
     let all: BTreeSet<_> = declared.map(|command| &command.event.name).chain(OTHER_TYPES).collect();
-    let rows: Vec<_> = all.into_iter().map(|&name| responses::EventType { name: name.into() }).collect();
-    Ok(Answer::list("eventtype", rows.len(), &rows))
+    List::public(request, all)
+        .unpaged_answer("eventtype", |&&name| responses::EventType { name: name.into() })
 }
 
 fn archive(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -241,12 +232,14 @@ fn edit(request: &Request<'_>, change: fn(&LogEntry) -> LogEntry) -> Result<Chan
     if ids.is_empty() && kind.is_none() && !parameters.is_set("enddate") {
         return Err(ApiError::parameter("pass ids, type or enddate to select the events"));
     }
-    let selected = find(world, now_ms(), |entry| {
+    let vms = known_vms(world);
+    let selected = all(world, &vms, now_ms()).filter(|entry| {
         (ids.is_empty() || ids.contains(&entry.id))
             && kind.is_none_or(|kind| kind.eq_ignore_ascii_case(&entry.kind))
             && period.contains(&entry.at_ms)
             && request.caller.may_administer(world, entry.owner)
     });
+    let selected: Vec<_> = selected.collect();
     let found: BTreeSet<_> = selected.iter().map(|entry| entry.id).collect();
     if let Some(missing) = ids.difference(&found).next() {
         return Err(ApiError::no_such("ids", missing));

@@ -7,8 +7,8 @@ use corral_responses::RestoreFinding;
 use crate::command::{Command, PAGE};
 use crate::context::request::Request;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{CommonFilter, Page};
 
 pub(super) const COMMANDS: &[Command] = &[Command::read(
     "listRestoreFindings",
@@ -25,12 +25,13 @@ fn rows(request: &Request<'_>) -> Result<Answer, ApiError> {
         FindingState::Waiting => "Waiting",
         FindingState::Undecided => "Undecided",
     };
-    let (common, mut all) = (CommonFilter::new(request.parameters)?, findings(request.world));
-    all.retain(|it| common.matches(uuid::Uuid::nil(), || (it.name.as_str(), state(it.state))));
-    Ok(Page::from_parameters(request.parameters)?.render("restorefinding", all, |it| RestoreFinding {
-        state: state(it.state).into(),
-        kind: it.kind.into(),
-        name: it.name.clone(),
-        description: it.text.clone(),
-    }))
+    List::for_root_admins(request, findings(request.world))
+        .name("name", |it| it.name.as_str().into())
+        .keyword(|it, keyword| keyword.is_in(&[&it.name, state(it.state)]))
+        .answer("restorefinding", |it| RestoreFinding {
+            state: state(it.state).into(),
+            kind: it.kind.into(),
+            name: it.name.clone(),
+            description: it.text.clone(),
+        })
 }

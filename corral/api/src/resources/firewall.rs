@@ -6,7 +6,7 @@ use corral_model::{
 use corral_responses as responses;
 use uuid::Uuid;
 
-use super::rule::{ACTIVE, Address, Found, check_rule_count, new_rule, public_ip};
+use super::rule::{ACTIVE, Address, Found, check_rule_count, new_rule, public_ip, rule_states};
 use crate::change::Change;
 use crate::change::operation::UserOperation;
 use crate::command::{Command, Fixed, Ignored, OWNERS, PAGE, Parameter, flag, id, list, map, number, text};
@@ -16,7 +16,6 @@ use crate::derived_id::derived_id;
 use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, keep, search, to_rows};
 use crate::parameters::addressing::{self, describe_traffic, ports_overlap, spelled};
 
 const FILTERS: &[Parameter] =
@@ -100,7 +99,7 @@ fn list_egress(request: &Request<'_>) -> Result<Answer, ApiError> {
     list_rules(request, egress, describe_egress)
 }
 
-fn list_rules<T: Clone>(
+fn list_rules<T>(
     request: &Request<'_>,
     kind: fn(&RuleAction) -> Option<&T>,
     answer: fn(&World, &NetworkView<'_>, RuleId, &Rule, &T) -> responses::FirewallRule,
@@ -108,14 +107,14 @@ fn list_rules<T: Clone>(
     if !has_overlay(request.world) {
         return Ok(Answer::default());
     }
-    let found = Found::listed(request, "ipaddressid", kind)?.into_iter();
-    let mut rows = to_rows(found, |(state, found)| responses::FirewallRule {
-        state: state.into(),
-        ..answer(request.world, &found.network, found.id, found.rule, found.action)
-    });
-    keep(&mut rows, request.parameters, &["id"])?;
-    search(&mut rows, request.parameters, &["protocol", "cidrlist", "ipaddress"])?;
-    Ok(Page::from_parameters(request.parameters)?.of("firewallrule", rows))
+    let state = rule_states(request.world);
+    Found::listed(request, "ipaddressid", kind)?.keyword_in(&["protocol", "cidrlist", "ipaddress"]).answer(
+        "firewallrule",
+        |found| responses::FirewallRule {
+            state: state(found.id).into(),
+            ..answer(request.world, &found.network, found.id, found.rule, found.action)
+        },
+    )
 }
 
 /// Returns whether two rules have the same protocol, and overlapping ports or the same ICMP type and code.

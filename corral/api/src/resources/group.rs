@@ -9,8 +9,8 @@ use crate::command::{Command, Ignored, OWNER, OWNERS, PAGE, id, text};
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, filtered, keep, search, to_rows};
 use crate::time::now_ms;
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -57,22 +57,22 @@ const TYPES: [(&str, Affinity, bool); 4] = [
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, owners) = (request.world, request.owners()?);
-    let mut groups: Vec<_> = world.groups.iter().filter(|(_, group)| owners.include(group.account)).collect();
-    if request.parameters.has("virtualmachineid") {
-        let (_, vm) = request.vm("virtualmachineid")?;
-        groups.retain(|(id, _)| vm.groups.contains(id));
-    }
-    groups.sort_by_key(|(id, group)| (group.created_ms, **id));
-    let mut rows = to_rows(groups, |(id, group)| describe::affinity_group(world, *id, group));
-    keep(&mut rows, request.parameters, &["type"])?;
-    filtered("affinitygroup", rows, request.parameters)
+    let vm =
+        request.parameters.has("virtualmachineid").then(|| request.vm("virtualmachineid")).transpose()?;
+    List::owned(request, owners, world.groups.specs(), |(_, group)| group.account)
+        .ids(|&(id, _)| id)
+        .filter(vm, |(id, _), (_, vm)| vm.groups.contains(id))
+        .fields(&["type"])
+        .name_and_keyword(&["type"])
+        .sorted_by(|&(id, group)| (group.created_ms, id))
+        .answer("affinitygroup", |&(id, group)| describe::affinity_group(world, id, group))
 }
 
 fn types(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let mut rows = to_rows(TYPES, |(kind, ..)| responses::AffinityGroupType { kind: kind.into() });
-    search(&mut rows, request.parameters, &["type"])?;
-    // Clients expect this exact capitalization.
-    Ok(Page::from_parameters(request.parameters)?.of("affinityGroupType", rows))
+    List::public(request, TYPES)
+        .keyword_in(&["type"])
+        // Clients expect this exact capitalization.
+        .answer("affinityGroupType", |&(kind, ..)| responses::AffinityGroupType { kind: kind.into() })
 }
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {

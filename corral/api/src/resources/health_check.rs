@@ -11,8 +11,8 @@ use crate::command::{Command, Fixed, PAGE, flag, id, number, text};
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::Page;
 use crate::parameters::addressing::bounded;
 
 /// The punctuation characters allowed in a health check's URL path, in addition to letters and digits. None
@@ -66,17 +66,11 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
             .filter(|found| found.rule.account == request.caller.account)
             .collect(),
     };
-    let (id, keyword) =
-        (parameters.id::<RuleId>("id")?, parameters.text("keyword")?.unwrap_or_default().to_lowercase());
     let checks = balancers.iter().filter_map(|found| Some((found, found.action.health_check.as_ref()?)));
-    let checks = checks.filter(|(_, check)| {
-        id.is_none_or(|id| id == check.id)
-            && [&check.path, &check.description].iter().any(|text| text.to_lowercase().contains(&keyword))
-    });
-    let page = Page::from_parameters(parameters)?;
-    Ok(page.render("healthcheckpolicies", checks.collect(), |(found, check)| {
-        describe_policies(request.world, found, check)
-    }))
+    List::accessible(request, checks, |(found, _)| found.rule.account)
+        .among(parameters.id::<RuleId>("id")?, |(_, check)| check.id)
+        .keyword(|(_, check), keyword| keyword.is_in(&[&check.path, &check.description]))
+        .answer("healthcheckpolicies", |&(found, check)| describe_policies(request.world, found, check))
 }
 
 fn requested_check(request: &Request<'_>) -> Result<HealthCheck, ApiError> {

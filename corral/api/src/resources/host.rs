@@ -16,9 +16,9 @@ use crate::context::request::Request;
 use crate::context::stored;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
 use crate::output::fields::labels;
-use crate::output::rows::{filtered, id_filter, keep, to_rows};
 
 pub(super) const LIST: &[Command] = &[Command::read("listHosts", "Lists hosts", hosts)
     .takes(&[
@@ -188,28 +188,28 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
 }
 
 fn hosts(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let world = request.world;
-    let mut rows = if request.parameters.is_set("virtualmachineid") {
-        migration::other_hosts(request)?
-    } else {
-        let (usage, has_id) = (StorageUsage::of(world), id_filter(request.parameters)?);
-        let ids = world.hosts.specs().map(|(id, _)| id).filter(|&id| has_id(id.into()));
-        to_rows(ids, move |id| describe::host(world, &usage, id).expect("the host should have a record"))
-    };
-    keep(
-        &mut rows,
-        request.parameters,
-        &["state", "resourcestate", "type", "zoneid", "podid", "clusterid", "managementserverid", "version"],
-    )?;
-    let has_bmc = request.parameters.maybe_flag("outofbandmanagementenabled");
-    if has_bmc.is_some() || request.parameters.has("outofbandmanagementpowerstate") {
-        rows.retain(|row| {
-            let bmc = row.field("outofbandmanagement");
-            has_bmc.is_none_or(|wanted| bmc["enabled"] == wanted)
-                && request
-                    .parameters
-                    .allows("outofbandmanagementpowerstate", bmc["powerstate"].as_str().unwrap_or_default())
-        });
+    if request.parameters.is_set("virtualmachineid") {
+        let others = List::for_root_admins(request, migration::other_hosts(request)?);
+        return with_filters(others.id_field()).answer("host", Clone::clone);
     }
-    filtered("host", rows, request.parameters)
+    let (world, usage) = (request.world, StorageUsage::of(request.world));
+    with_filters(List::for_root_admins(request, world.hosts.specs()).ids(|&(id, _)| id))
+        .answer("host", |&(id, _)| describe::host(world, &usage, id).expect("the host should have a record"))
+}
+
+fn with_filters<'a, T: 'a>(hosts: List<'a, T>) -> List<'a, T> {
+    hosts
+        .fields(&[
+            "state",
+            "resourcestate",
+            "type",
+            "zoneid",
+            "podid",
+            "clusterid",
+            "managementserverid",
+            "version",
+        ])
+        .field("outofbandmanagementenabled", "outofbandmanagement.enabled")
+        .field("outofbandmanagementpowerstate", "outofbandmanagement.powerstate")
+        .name_and_keyword(&["type", "version"])
 }

@@ -11,6 +11,7 @@ use crate::command::{Command, id, text};
 use crate::context::request::Request;
 use crate::describe::{self, HA_PROVIDER};
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
 use crate::time::now_ms;
 
@@ -58,8 +59,9 @@ pub(super) const COMMANDS: &[Command] = &[
         .returns::<responses::Host>(),
 ];
 
-fn providers(_: &Request<'_>) -> Result<Answer, ApiError> {
-    Ok(Answer::list("haprovider", 1, &[responses::HostHaProvider { haprovider: HA_PROVIDER.into() }]))
+fn providers(request: &Request<'_>) -> Result<Answer, ApiError> {
+    List::for_root_admins(request, [HA_PROVIDER])
+        .unpaged_answer("haprovider", |&name| responses::HostHaProvider { haprovider: name.into() })
 }
 
 fn resources(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -68,14 +70,12 @@ fn resources(request: &Request<'_>) -> Result<Answer, ApiError> {
         return Err(ApiError::no_such("hostid", unknown));
     }
     let guards = Guards::new(world, now_ms());
-    let hosts = world
-        .power
-        .specs()
-        .filter(|(host, spec)| spec.has_ha_provider && wanted.is_none_or(|it| it == *host));
-    let describe =
-        |(host, _)| responses::HostHa { corralwhy: guards.explain(host), ..describe::host_ha(world, host) };
-    let rows: Vec<_> = hosts.map(describe).collect();
-    Ok(Answer::list("hostha", rows.len(), &rows))
+    List::for_root_admins(request, world.power.specs().filter(|(_, spec)| spec.has_ha_provider))
+        .among(wanted, |&(host, _)| host)
+        .unpaged_answer("hostha", |&(host, _)| responses::HostHa {
+            corralwhy: guards.explain(host),
+            ..describe::host_ha(world, host)
+        })
 }
 
 fn configure(request: &Request<'_>) -> Result<Change, ApiError> {

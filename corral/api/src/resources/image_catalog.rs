@@ -15,8 +15,8 @@ use crate::context::request::Request;
 use crate::derived_id::derived_id;
 use crate::describe::{DISK_GIB, LOGIN_USER, MEMORY_MIB};
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, search, to_rows};
 use crate::parameters::image_catalog::{Entry, Firmware, entries};
 use crate::time::now_ms;
 
@@ -68,9 +68,11 @@ fn current<'a>(copies: &[Found<'a>], owner: AccountId) -> Option<Found<'a>> {
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, parameters, owner) = (request.world, request.parameters, request.owner()?);
-    let (name, page) = (parameters.text("name")?, Page::from_parameters(parameters)?);
-    let wanted = entries(world)?.into_iter().filter(|entry| name.is_none_or(|name| entry.is(name)));
-    let mut rows = to_rows(wanted, |entry| {
+    let list = List::public(request, entries(world)?)
+        .filter(parameters.text("name")?, |entry, name| entry.is(name))
+        .keyword_in(&["name", "displaytext"]);
+    list.answer("catalogimage", |entry| {
+        let entry = entry.clone();
         let template = current(&copies(world, &entry, owner), owner);
         responses::CatalogImage {
             displaytext: entry.description.unwrap_or_else(|| entry.name.clone()),
@@ -86,9 +88,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
             templateid: template.map(|(id, _)| id.to_string()),
             isready: template.is_some_and(|(_, template)| is_ready(template)),
         }
-    });
-    search(&mut rows, parameters, &["name", "displaytext"])?;
-    Ok(page.of("catalogimage", rows))
+    })
 }
 
 fn add(request: &Request<'_>) -> Result<Change, ApiError> {

@@ -15,8 +15,8 @@ use crate::change::operation::UserOperation;
 use crate::command::{Command, PAGE, id, text};
 use crate::context::request::Request;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, keep, search, to_rows};
 use crate::parameters::addressing6;
 use crate::time::{now_ms, time};
 
@@ -57,13 +57,13 @@ fn allocated(world: &World) -> impl Iterator<Item = (&NetworkSpec, Ipv6Subnet)> 
 }
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
-    let mut prefixes: Vec<_> = world.ipv6_prefixes.specs().collect();
-    prefixes.sort_by_key(|(_, prefix)| prefix.range);
-    let mut rows = to_rows(prefixes, |(id, prefix)| describe(world, zone, id, prefix));
-    keep(&mut rows, parameters, &["id", "zoneid"])?;
-    search(&mut rows, parameters, &["prefix"])?;
-    Ok(Page::from_parameters(parameters)?.of("guestnetworkipv6prefix", rows))
+    let (world, (zone, _)) = (request.world, request.zone()?);
+    List::for_root_admins(request, world.ipv6_prefixes.specs())
+        .ids(|&(id, _)| id)
+        .fields(&["zoneid"])
+        .keyword_in(&["prefix"])
+        .sorted_by(|(_, prefix)| prefix.range)
+        .answer("guestnetworkipv6prefix", |&(id, prefix)| describe(world, zone, id, prefix))
 }
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {

@@ -4,7 +4,7 @@ use corral_model::{Cidr6, Ipv6Rule, NetworkSpec, Rule, RuleAction, RuleId, Traff
 use corral_responses as responses;
 use uuid::Uuid;
 
-use super::rule::{ACTIVE, Found, check_rule_count, new_rule};
+use super::rule::{ACTIVE, Found, check_rule_count, new_rule, rule_states};
 use crate::change::Change;
 use crate::change::operation::UserOperation;
 use crate::command::{
@@ -15,7 +15,6 @@ use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, keep, search, to_rows};
 use crate::parameters::addressing::{self, describe_traffic};
 use crate::parameters::{Parameters, addressing6};
 
@@ -75,16 +74,14 @@ const fn kind(action: &RuleAction) -> Option<&Ipv6Rule> {
 }
 
 fn list_rules(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let is_egress = is_egress(request.parameters)?;
-    let found = Found::listed(request, "ipaddressid", kind)?.into_iter();
-    let found = found.filter(|(_, found)| is_egress.is_none_or(|wanted| wanted == found.action.is_egress));
-    let mut rows = to_rows(found, |(state, found)| responses::FirewallRule {
-        state: state.into(),
-        ..describe_rule(request.world, &found.network, found.id, found.rule, found.action)
-    });
-    keep(&mut rows, request.parameters, &["id"])?;
-    search(&mut rows, request.parameters, &["protocol", "cidrlist", "destcidrlist"])?;
-    Ok(Page::from_parameters(request.parameters)?.of("firewallrule", rows))
+    let state = rule_states(request.world);
+    Found::listed(request, "ipaddressid", kind)?
+        .filter(is_egress(request.parameters)?, |found, &is_egress| found.action.is_egress == is_egress)
+        .keyword_in(&["protocol", "cidrlist", "destcidrlist"])
+        .answer("firewallrule", |found| responses::FirewallRule {
+            state: state(found.id).into(),
+            ..describe_rule(request.world, &found.network, found.id, found.rule, found.action)
+        })
 }
 
 fn is_egress(parameters: &Parameters) -> Result<Option<bool>, ApiError> {

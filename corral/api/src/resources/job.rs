@@ -24,10 +24,11 @@ use crate::context::networks::failure_text;
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
 use crate::output::host_names::hide_host_names;
-use crate::output::rows::{Page, period};
 use crate::parameters::Parameters;
+use crate::parameters::period::period;
 use crate::time::time;
 
 /// How long `queryAsyncJobResult` waits for the job to finish before responding. Clients poll at intervals of
@@ -157,36 +158,24 @@ fn is_finished_job(receipt: &Receipt) -> bool {
 fn jobs(request: &Request<'_>) -> Result<Answer, ApiError> {
     // CloudStack gives this command no `projectid`, because its jobs always belong to the member's account.
     let (world, owners) = (request.world, request.owners()?.with_projects());
-    let jobs = world.jobs.iter().filter(|(id, job)| owners.include(job.account) && !is_periodic(**id, job));
-    let receipts = world
-        .receipts
-        .iter()
-        .filter(|(_, receipt)| is_finished_job(receipt) && owners.include(receipt.account));
-    let mut ids: Vec<_> = jobs.map(|(id, job)| (job.created_ms, *id)).collect();
-    ids.extend(receipts.map(|(id, receipt)| (receipt.at_ms, *id)));
-    let period = period(request.parameters)?;
-    ids.retain(|(at_ms, _)| period.contains(at_ms));
-    let is_wanted = resource_filter(world, request.parameters)?;
-    // The only management server has the zone's ID.
-    let is_on_server = world
-        .cloud
-        .iter()
-        .all(|cloud| request.parameters.allows("managementserverid", &cloud.zone.to_string()));
-    ids.retain(|(_, id)| is_on_server && is_wanted(*id));
-    if let Some(keyword) = request.parameters.text("keyword")?.map(str::to_lowercase) {
-        let command = |id: &JobId| match world.jobs.get(id) {
-            Some(job) => command_name(world, *id, job).unwrap_or_default().to_lowercase(),
-            None => world.receipts[id].command.to_lowercase(),
-        };
-        ids.retain(|(_, id)| command(id).contains(&keyword));
-    }
-    ids.sort_unstable();
-    Ok(Page::from_parameters(request.parameters)?.render("asyncjobs", ids, |(_, id)| {
-        match world.jobs.get(&id) {
+    let receipts = world.receipts.specs().filter(|(_, receipt)| is_finished_job(receipt));
+    let all = (world.jobs.specs().map(|(id, job)| (job.created_ms, id, job.account)))
+        .chain(receipts.map(|(id, receipt)| (receipt.at_ms, id, receipt.account)));
+    let (period, is_wanted) = (period(request.parameters)?, resource_filter(world, request.parameters)?);
+    List::owned(request, owners, all, |&(.., account)| account)
+        .only(|&(_, id, _)| world.jobs.get(&id).is_none_or(|job| !is_periodic(id, job)))
+        .only(|&(at_ms, id, _)| period.contains(&at_ms) && is_wanted(id))
+        // The only management server has the zone's ID.
+        .reference("managementserverid", |_| Some(world.zone()?.0))
+        .keyword(|&(_, id, _), keyword| match world.jobs.get(&id) {
+            Some(job) => keyword.is_in(command_name(world, id, job).as_slice()),
+            None => keyword.is_in(&[&world.receipts[&id].command]),
+        })
+        .sorted_by(|&(at_ms, id, _)| (at_ms, id))
+        .answer("asyncjobs", |&(_, id, _)| match world.jobs.get(&id) {
             Some(job) => describe_job(request, id, job),
             None => describe_receipt(request, id, &world.receipts[&id]),
-        }
-    }))
+        })
 }
 
 fn describe_job(request: &Request<'_>, id: JobId, job: &Job) -> responses::Job {
@@ -363,59 +352,4 @@ fn command_name<'a>(world: &'a World, id: JobId, job: &Job) -> Option<&'a str> {
         VmCommand::Recover => "recoverVirtualMachine",
         VmCommand::Expunge => "expungeVirtualMachine",
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use corral_model::{DomainId, Role};
-    use serde_json::json;
-
-    use super::*;
-    use crate::context::acting::Label;
-
-    #[test]
-    fn subdomain_administrator_cannot_read_the_jobs_of_a_root_administrator_in_that_domain() {
-        let [zone, branch, root, user, manager] = [1, 2, 3, 4, 5].map(|byte| Uuid::from_bytes([byte; 16]));
-        let mut records = vec![
-            (path::CLOUD.into(), json!({ "layout": 3, "zone": zone })),
-            (path::domain(DomainId::ROOT), json!({})),
-            (path::domain(branch.into()), json!({ "parent": DomainId::ROOT })),
-        ];
-        for (id, role) in [(root, Role::Admin), (user, Role::User)] {
-            let account = json!({ "domain": branch, "role": role, "standing": "enabled" });
-            let receipt = json!({ "command": "a", "account": id, "at_ms": 0, "result": {} });
-            records.extend([
-                (path::account(id.into()), account),
-                (path::receipt(zone.into(), id.into()), receipt),
-            ]);
-        }
-        let mut world = World::default();
-        for (path, mut record) in records {
-            (record["name"], record["created_ms"]) = ("a".into(), 0.into());
-            world.apply_znode(&path, Some((record.to_string().as_bytes(), 0))).unwrap();
-        }
-        let parameters = &Parameters::new(&[("listall".into(), "true".into())]);
-        for (domain, sees_all) in [(branch.into(), false), (DomainId::ROOT, true)] {
-            let caller = Caller {
-                user: manager.into(),
-                account: manager.into(),
-                domain,
-                role: Role::DomainAdmin,
-                is_read_only: false,
-            };
-            let sealer = &corral_store::Sealer::new("key");
-            let request = Request {
-                host: None,
-                is_stale: false,
-                sealer,
-                world: &world,
-                caller,
-                parameters,
-                label: Label::default(),
-            };
-            assert_eq!(request.check_access(user.into()), Ok(()));
-            assert_eq!(request.check_access(root.into()).is_ok(), sees_all);
-            assert_eq!(*jobs(&request).unwrap().field("count"), if sees_all { 2 } else { 1 });
-        }
-    }
 }

@@ -12,8 +12,8 @@ use crate::command::{Command, OWNER, OWNERS, PAGE, id, text};
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{filtered, keep, to_rows};
 use crate::parameters::public_key::{PublicKey, is_unprintable};
 use crate::time::now_ms;
 
@@ -51,13 +51,12 @@ pub(super) const COMMANDS: &[Command] = &[
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let owners = request.owners()?;
-    let mut pairs: Vec<_> =
-        request.world.key_pairs.iter().filter(|(_, pair)| owners.include(pair.account)).collect();
-    pairs.sort_by_key(|(id, pair)| (pair.created_ms, **id));
-    let mut rows = to_rows(pairs, |(id, pair)| describe_key_pair(request.world, *id, pair, None));
-    keep(&mut rows, request.parameters, &["fingerprint"])?;
-    filtered("sshkeypair", rows, request.parameters)
+    List::owned(request, request.owners()?, request.world.key_pairs.specs(), |(_, pair)| pair.account)
+        .ids(|&(id, _)| id)
+        .fields(&["fingerprint"])
+        .name_and_keyword(&["fingerprint"])
+        .sorted_by(|&(id, pair)| (pair.created_ms, id))
+        .answer("sshkeypair", |&(id, pair)| describe_key_pair(request.world, id, pair, None))
 }
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {

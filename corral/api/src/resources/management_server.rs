@@ -11,8 +11,8 @@ use crate::context::api::Api;
 use crate::context::request::Request;
 use crate::describe::RELEASE;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{described_rows, filtered, keep};
 use crate::parameters::Parameters;
 use crate::time::time;
 
@@ -69,9 +69,11 @@ fn list_with(
         state: "Up".into(),
         version: RELEASE.into(),
     };
-    let mut rows = described_rows([responses::ManagementServerMetrics { server, load }]);
-    keep(&mut rows, request.parameters, &["version"])?;
-    filtered("managementserver", rows, request.parameters)
+    List::public(request, [responses::ManagementServerMetrics { server, load }])
+        .id_field()
+        .fields(&["version"])
+        .name_and_keyword(&["version"])
+        .answer("managementserver", Clone::clone)
 }
 
 fn describe_load(world: &World, usage: &CurrentUsage) -> Option<responses::ManagementServerLoad> {

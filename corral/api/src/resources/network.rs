@@ -12,7 +12,6 @@ use uuid::Uuid;
 
 use super::ipv6_prefix;
 use super::network_offering::OfferingView;
-use super::tag::TagFilter;
 use super::{lan, public_address, tier};
 use crate::change::Change;
 use crate::change::operation::UserOperation;
@@ -23,8 +22,8 @@ use crate::context::networks::{NetworkView, has_overlay, is_attached};
 use crate::context::request::Request;
 use crate::describe::{self, PHYSICAL_NETWORK};
 use crate::error::ApiError;
+use crate::list::{Audience, List};
 use crate::output::answer::Answer;
-use crate::output::rows::{filtered, id_filter, keep, to_rows};
 use crate::parameters::addressing;
 use crate::time::{now_ms, time};
 
@@ -186,29 +185,24 @@ fn networks(request: &Request<'_>) -> Result<Answer, ApiError> {
                 ));
             }
         };
-    let is_shown = |owner| shows_isolated && owners.include(owner);
-    let mut found: Vec<_> =
-        NetworkView::all_isolated(world).filter(|network| network.account.is_some_and(is_shown)).collect();
-    found.sort_by_key(|network| (network.spec().map(|spec| spec.created_ms), network.id));
     // All accounts can use the shared network, so the owner parameters do not filter it.
     let shared = NetworkView::shared(world).filter(|_| shows_shared);
-    let (tags, no_notes) = (TagFilter::new(parameters)?, Notes::default());
-    let has_id = id_filter(parameters)?;
-    let found = shared.into_iter().chain(found).filter(|network| has_id(network.id.into()));
-    let found = found.filter(|network| {
-        let offering = OfferingView::built_in(network, network.spec().map(|spec| &spec.record));
-        let is_tier = network.parent(world).is_some();
-        tags.matches(network.spec().map_or(&no_notes, |spec| &spec.notes))
-            && parameters.flag("forvpc", is_tier) == is_tier
-            && offering.has_requested_services(parameters, has_overlay(world))
-    });
-    let describe = |network| describe_network(request, &network, network.spec().map(|spec| &spec.record));
-    let mut rows = to_rows(found, describe);
-    if !parameters.allows("type", "all") {
-        keep(&mut rows, parameters, &["type"])?;
-    }
-    keep(&mut rows, parameters, &["zoneid", "traffictype", "acltype", "networkofferingid", "vlan", "vpcid"])?;
-    filtered("network", rows, parameters)
+    let isolated = NetworkView::all_isolated(world).filter(|it| shows_isolated && it.account.is_some());
+    let all = shared.into_iter().chain(isolated).map(|it| (it, it.spec().map(|spec| &spec.record)));
+    List::owned(request, owners, all, |(it, _)| it.account.map_or(Audience::Everyone, Audience::Owner))
+        .ids(|(network, _)| network.id)
+        .tags(|&(_, spec)| Some(&spec?.notes))
+        .flag("forvpc", |(network, _)| network.parent(world).is_some())
+        .only(|(network, spec)| {
+            OfferingView::built_in(network, *spec).has_requested_services(parameters, has_overlay(world))
+        })
+        .field_is("type", parameters.text("type")?.filter(|it| !it.eq_ignore_ascii_case("all")))
+        .fields(&["zoneid", "traffictype", "acltype", "networkofferingid", "vlan", "vpcid"])
+        .name_and_keyword(&[])
+        .sorted_by(|(network, spec)| {
+            (network.account.is_some(), spec.map(|spec| spec.created_ms), network.id)
+        })
+        .answer("network", |(network, spec)| describe_network(request, network, *spec))
 }
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {

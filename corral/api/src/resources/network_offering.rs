@@ -19,8 +19,8 @@ use crate::context::networks::{NetworkView, has_overlay};
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::{Audience, List};
 use crate::output::answer::Answer;
-use crate::output::rows::{filtered, keep, to_rows};
 use crate::parameters::Parameters;
 use crate::time::{now_ms, time};
 
@@ -376,31 +376,27 @@ fn offerings(request: &Request<'_>) -> Result<Answer, ApiError> {
     // `networkid` selects the offerings that the network can be changed to.
     let network =
         parameters.id::<NetworkId>("networkid")?.map(|_| request.network("networkid")).transpose()?;
-    let fits = |offering: &OfferingView<'_>| {
-        let is_isolated = offering.is_owned() && !offering.is_lan();
-        (overlay || !offering.is_owned())
-            && (!offering.is_lan() || request.caller.role == Role::Admin)
-            && network.is_none_or(|it| {
-                it.lan().map(|lan| lan.vlan.is_some()) == offering.is_lan().then(|| offering.has_vlan())
-            })
-            && network
-                .is_none_or(|it| it.account.is_some() == offering.is_owned() && offering.record.is_enabled)
-            && network.is_none_or(|it| it.parent(request.world).is_some() == offering.is_for_tiers())
-            && (offering.record.is_dual_stack || network.and_then(|it| it.spec()?.ipv6).is_none())
-            && parameters.flag("sourcenatsupported", is_isolated) == is_isolated
-            && offering.has_requested_services(parameters, overlay)
-    };
-    let mut found: Vec<_> = OfferingView::all(request.world).filter(fits).collect();
-    found.sort_by_key(|it| {
-        (describe::recorded(&it.record.notes, "sortkey").unwrap_or(0), it.record.created_ms)
-    });
-    let mut rows = to_rows(found, |offering| describe_offering(offering, overlay));
-    keep(
-        &mut rows,
-        parameters,
-        &["displaytext", "availability", "forvpc", "guestiptype", "isdefault", "specifyvlan", "state"],
-    )?;
-    filtered("networkoffering", rows, parameters)
+    let audience =
+        |it: &OfferingView<'_>| if it.is_lan() { Audience::RootAdmins } else { Audience::Everyone };
+    List::accessible(
+        request,
+        OfferingView::all(request.world).filter(|it| overlay || !it.is_owned()),
+        audience,
+    )
+    .ids(|offering| offering.id)
+    .filter(network, |offering, network| {
+        network.lan().map(|lan| lan.vlan.is_some()) == offering.is_lan().then(|| offering.has_vlan())
+            && network.account.is_some() == offering.is_owned()
+            && offering.record.is_enabled
+            && network.parent(request.world).is_some() == offering.is_for_tiers()
+            && (offering.record.is_dual_stack || network.spec().and_then(|it| it.ipv6).is_none())
+    })
+    .flag("sourcenatsupported", |offering| offering.is_owned() && !offering.is_lan())
+    .only(|offering| offering.has_requested_services(parameters, overlay))
+    .fields(&["displaytext", "availability", "forvpc", "guestiptype", "isdefault", "specifyvlan", "state"])
+    .name_and_keyword(&[])
+    .sorted_by(|it| (describe::recorded(&it.record.notes, "sortkey").unwrap_or(0), it.record.created_ms))
+    .answer("networkoffering", |&offering| describe_offering(offering, overlay))
 }
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {

@@ -18,8 +18,8 @@ use crate::context::request::Request;
 use crate::context::{ipv6_rules, kept_macs};
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, described_rows, keep, search};
 use crate::parameters::addressing;
 
 /// The maximum number of NICs of one VM.
@@ -59,14 +59,13 @@ pub(super) const COMMANDS: &[Command] = &[
 ];
 
 fn nics(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let (id, _) = request.vm("virtualmachineid")?;
+    let (id, vm) = request.vm("virtualmachineid")?;
     let nics = request.world.vms.status(id).map(|allocation| describe::nics(request.world, id, allocation));
-    let wanted = request.parameters.text("nicid")?;
-    let mut rows =
-        described_rows(nics.into_iter().flatten().filter(|nic| wanted.is_none_or(|id| nic.id == id)));
-    keep(&mut rows, request.parameters, &["networkid"])?;
-    search(&mut rows, request.parameters, &["ipaddress", "macaddress"])?;
-    Ok(Page::from_parameters(request.parameters)?.of("nic", rows))
+    List::accessible(request, nics.unwrap_or_default(), |_| vm.account)
+        .field("nicid", "id")
+        .fields(&["networkid"])
+        .keyword_in(&["ipaddress", "macaddress"])
+        .answer("nic", Clone::clone)
 }
 
 /// A network, with the IP address and the MAC address that were requested in it.

@@ -21,9 +21,9 @@ use crate::command::{
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
 use crate::output::fields::{comma_list, labels};
-use crate::output::rows::{described_rows, filtered, keep, to_rows};
 use crate::time::{now_ms, time};
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -189,42 +189,44 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         return Err(ApiError::no_such("templateid", id));
     }
     let vm = parameters.is_set("virtualmachineid").then(|| request.vm("virtualmachineid")).transpose()?;
-    let at_least = |name: &str| parameters.read::<u32>(name).map(Option::unwrap_or_default);
-    let (cpus, mhz, memory_mib) = (at_least("cpunumber")?, at_least("cpuspeed")?, at_least("memory")?);
-    let mut offerings: Vec<_> = world.offerings.iter().collect();
-    offerings.retain(|(id, offering)| {
-        let size = offering.size;
-        size.cpus >= cpus
-            && size.mhz >= mhz
-            && size.memory_mib >= memory_mib
-            && (is_active(offering) || parameters.is_set("state") || parameters.is_set("id"))
-            && vm.is_none_or(|(_, vm)| vm.offering != **id)
-    });
-    offerings.sort_by_key(|(id, offering)| {
-        let key = offering.notes.settings.get("sortkey").and_then(Value::as_i64);
-        (key.unwrap_or(0), offering.size.memory_mib, offering.created_ms, **id)
-    });
-    let mut rows = to_rows(offerings, |(&id, offering)| describe_offering(world, id, offering));
-    rows.extend(described_rows(custom_if_asked_for(request)?));
-    keep(&mut rows, parameters, &["storagetype"])?;
-    if !parameters.allows("state", "all") {
-        keep(&mut rows, parameters, &["state"])?;
-    }
-    filtered("serviceoffering", rows, parameters)
+    let custom = custom_if_asked_for(request)?;
+    let stored = world.offerings.specs().map(|(id, it)| (id, &it.record));
+    let shows_inactive = parameters.is_set("state") || parameters.is_set("id");
+    let is_custom = |id| id == describe::custom_offering_id();
+    // The custom offering has any size, and a VM can change from it to itself.
+    List::public(request, stored.chain(custom.iter().map(|it| (describe::custom_offering_id(), it))))
+        .ids(|&(id, _)| id)
+        .only(|&(id, offering)| is_custom(id) || shows_inactive || is_active(offering))
+        .filter(parameters.read::<u32>("cpunumber")?, |&(id, it), &cpus| {
+            is_custom(id) || it.size.cpus >= cpus
+        })
+        .filter(parameters.read::<u32>("cpuspeed")?, |&(id, it), &mhz| is_custom(id) || it.size.mhz >= mhz)
+        .filter(parameters.read::<u32>("memory")?, |&(id, it), &mib| {
+            is_custom(id) || it.size.memory_mib >= mib
+        })
+        .filter(vm, |&(id, _), (_, vm)| is_custom(id) || vm.offering != id)
+        .fields(&["storagetype"])
+        .field_is("state", parameters.text("state")?.filter(|it| !it.eq_ignore_ascii_case("all")))
+        .name_and_keyword(&[])
+        .sorted_by(|&(id, offering)| {
+            let key = offering.notes.settings.get("sortkey").and_then(Value::as_i64);
+            (key.unwrap_or(0), offering.size.memory_mib, offering.created_ms, id)
+        })
+        .answer("serviceoffering", |&(id, offering)| {
+            let mut row = describe_offering(world, id, offering);
+            row.iscustomized |= is_custom(id);
+            row
+        })
 }
 
 /// Returns the built-in customized offering if the request names it. Other lists omit it, because many clients assume
 /// that each listed offering has a size.
-fn custom_if_asked_for(request: &Request<'_>) -> Result<Option<responses::ServiceOffering>, ApiError> {
+fn custom_if_asked_for(request: &Request<'_>) -> Result<Option<Offering>, ApiError> {
     let (world, name) = (request.world, describe::CUSTOM_OFFERING_NAME);
     let is_named = request.parameters.text("name")? == Some(name)
         && !world.offerings.values().any(|it| it.name.eq_ignore_ascii_case(name));
     let offering = custom_size::offered(world, request.caller.account);
-    let offering = offering.filter(|_| is_named || request.parameters.is_set("id"));
-    Ok(offering.map(|offering| responses::ServiceOffering {
-        iscustomized: true,
-        ..describe_offering(world, describe::custom_offering_id(), &offering)
-    }))
+    Ok(offering.filter(|_| is_named || request.parameters.is_set("id")))
 }
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {

@@ -6,7 +6,7 @@ use corral_model::{
 use corral_responses as responses;
 use uuid::Uuid;
 
-use super::rule::{ACTIVE, Address, Found, public_ip};
+use super::rule::{ACTIVE, Address, Found, public_ip, rule_states};
 use crate::change::Change;
 use crate::change::operation::UserOperation;
 use crate::command::{Command, Fixed, Ignored, OWNERS, PAGE, Unsupported, flag, id, map, number, text};
@@ -15,7 +15,6 @@ use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, keep, search, to_rows};
 use crate::parameters::Parameters;
 use crate::parameters::addressing::{self, describe_traffic};
 
@@ -95,14 +94,13 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     if !has_overlay(request.world) {
         return Ok(Answer::default());
     }
-    let found = Found::listed(request, "ipaddressid", forward)?.into_iter();
-    let mut rows = to_rows(found, |(state, found)| responses::PortForwardingRule {
-        state: state.into(),
-        ..describe_rule(request.world, found.network.id, found.id, found.rule, found.action)
-    });
-    keep(&mut rows, request.parameters, &["id"])?;
-    search(&mut rows, request.parameters, &["protocol", "ipaddress", "virtualmachinename"])?;
-    Ok(Page::from_parameters(request.parameters)?.of("portforwardingrule", rows))
+    let state = rule_states(request.world);
+    Found::listed(request, "ipaddressid", forward)?
+        .keyword_in(&["protocol", "ipaddress", "virtualmachinename"])
+        .answer("portforwardingrule", |found| responses::PortForwardingRule {
+            state: state(found.id).into(),
+            ..describe_rule(request.world, found.network.id, found.id, found.rule, found.action)
+        })
 }
 
 /// Reads the private port range, which must have the same length as the `public` range.

@@ -13,7 +13,6 @@ use uuid::Uuid;
 use super::account::{check_owns_nothing, count_vms, stop_vms, with_account};
 use super::cleanup::{self, CLEANUP};
 use super::project_member::{ROLE_TYPE, user_named, with_changed_roles};
-use super::tag::TagFilter;
 use crate::auth::caller::{Caller, is_within};
 use crate::change::Change;
 use crate::command::{Command, PAGE, flag, id, map, text};
@@ -21,9 +20,9 @@ use crate::context::projects::{ProjectView, markers};
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
 use crate::output::fields::domain_name;
-use crate::output::rows::{filtered, id_filter, keep, to_rows};
 use crate::time::{now_ms, time};
 
 /// The maximum number of VMs that the suspension of a project stops. All their jobs are in one transaction.
@@ -113,26 +112,27 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let user = user.transpose()?;
     let is_wide = parameters.flag("listall", false)
         || ["id", "domainid", "account", "username"].iter().any(|name| parameters.is_set(name));
-    let (has_id, tags) = (id_filter(parameters)?, TagFilter::new(parameters)?);
-    let fits = |ProjectView { id, account: record, project }: &ProjectView<'_>| {
-        let is_in = |domain| {
-            record.domain == domain
-                || parameters.flag("isrecursive", false) && is_within(world, record.domain, domain)
-        };
-        has_id((*id).into())
-            && (project.role_of(caller.account, caller.user).is_some()
-                || is_wide && caller.may_use(world, *id))
-            && domain.is_none_or(is_in)
-            && account.is_none_or(|account| project.members.iter().any(|member| member.account == account))
-            && user.is_none_or(|(account, user)| project.role_of(account, user).is_some())
-            && tags.matches(&project.notes)
-    };
-    let mut found: Vec<_> = ProjectView::all(world).filter(fits).collect();
-    found.sort_by_key(|view| (view.account.created_ms, view.id));
+    let is_member = |view: &ProjectView<'_>| view.project.role_of(caller.account, caller.user).is_some();
     let usage = Usage::new(world, now_ms());
-    let mut rows = to_rows(found.iter(), |view| describe_project(world, &usage, view.id, view.account));
-    keep(&mut rows, parameters, &["state", "displaytext"])?;
-    filtered("project", rows, parameters)
+    // Members see a project that is being deleted, although they cannot use it.
+    List::accessible(
+        request,
+        ProjectView::all(world),
+        |view| if is_member(view) { caller.account } else { view.id },
+    )
+    .ids(|view| view.id)
+    .only(|view| is_wide || is_member(view))
+    .filter(domain, |view, &domain| {
+        view.account.domain == domain
+            || parameters.flag("isrecursive", false) && is_within(world, view.account.domain, domain)
+    })
+    .filter(account, |view, &account| view.project.members.iter().any(|member| member.account == account))
+    .filter(user, |view, &(account, user)| view.project.role_of(account, user).is_some())
+    .tags(|view| Some(&view.project.notes))
+    .fields(&["state", "displaytext"])
+    .name_and_keyword(&[])
+    .sorted_by(|view| (view.account.created_ms, view.id))
+    .answer("project", |view| describe_project(world, &usage, view.id, view.account))
 }
 
 /// Returns whether the caller may create projects.

@@ -9,9 +9,9 @@ use crate::command::{Command, PAGE, Parameter, Unsupported, id, text};
 use crate::context::projects::ProjectView;
 use crate::context::request::Request;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
 use crate::output::fields::{domain_name, domain_path};
-use crate::output::rows::{Page, keep, search, to_rows};
 
 /// The maximum number of members of a project. The limit exists because they are all stored in one znode.
 const MEMBERS_MAX: usize = 500;
@@ -109,14 +109,13 @@ pub(super) fn user_named(
 }
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let (view, parameters) = (request.project("projectid")?, request.parameters);
+    let view = request.project("projectid")?;
     let members =
         view.project.members.iter().filter_map(|it| Some((it, request.world.accounts.get(&it.account)?)));
-    let mut rows =
-        to_rows(members, |(member, account)| describe_member(request.world, &view, member, account));
-    keep(&mut rows, parameters, &["account", "userid", "role"])?;
-    search(&mut rows, parameters, &["account", "username"])?;
-    Ok(Page::from_parameters(parameters)?.of("projectaccount", rows))
+    List::accessible(request, members, |_| view.id)
+        .fields(&["account", "userid", "role"])
+        .keyword_in(&["account", "username"])
+        .answer("projectaccount", |&(member, account)| describe_member(request.world, &view, member, account))
 }
 
 fn add_account(request: &Request<'_>) -> Result<Change, ApiError> {

@@ -13,7 +13,6 @@ use corral_responses as responses;
 use uuid::Uuid;
 
 use super::rule::{Address, public_ports};
-use super::tag::TagFilter;
 use crate::change::Change;
 use crate::change::operation::UserOperation;
 use crate::command::{
@@ -24,8 +23,8 @@ use crate::context::request::Request;
 use crate::derived_id::derived_id;
 use crate::describe::{self, PHYSICAL_NETWORK};
 use crate::error::ApiError;
+use crate::list::{Audience, List};
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, described_rows, id_filter, keep, search, to_rows};
 use crate::parameters::addressing;
 use crate::time::{now_ms, time};
 
@@ -120,40 +119,50 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     if !has_overlay(world) {
         return Ok(Answer::default());
     }
-    let (owners, tags) = (request.owners()?, TagFilter::new(parameters)?);
-    let has_id = id_filter(parameters)?;
-    let mut found: Vec<_> = (world.public_addresses.specs())
-        .filter(|(id, spec)| {
-            has_id((*id).into()) && is_held(world, spec)
-                && owners.include(spec.account)
-                && tags.matches(&spec.notes)
-                && !(parameters.flag("forloadbalancing", false) && spec.static_nat.is_some())
-                // Clients expect every row to have an `ipaddress`.
-                && (world.public_addresses.status(*id).is_some() || parameters.is_set("id"))
-        })
-        .collect();
-    found.sort_by_key(|(id, spec)| (spec.created_ms, *id));
-    let mut rows = to_rows(found, |(id, spec)| describe_address(world, zone, id, spec));
+    let held = world.public_addresses.specs().filter(|&(id, spec)| {
+        // Clients expect every row to have an `ipaddress`.
+        is_held(world, spec) && (world.public_addresses.status(id).is_some() || parameters.is_set("id"))
+    });
     let wants_free = parameters.text("state")?.is_some_and(|state| state.eq_ignore_ascii_case("Free"));
-    if !parameters.flag("allocatedonly", !wants_free) && tags.matches(&Notes::default()) {
-        rows.extend(described_rows(list_free(request)?));
+    let free = if parameters.flag("allocatedonly", !wants_free) { Vec::new() } else { list_free(request)? };
+    let all = held.map(|(id, spec)| Listed::Held(id, spec)).chain(free.iter().map(Listed::Free));
+    let for_balancing = parameters.flag("forloadbalancing", false);
+    List::owned(request, request.owners()?, all, |it| {
+        it.spec().map_or(Audience::Everyone, |it| it.account.into())
+    })
+    .ids(Listed::id)
+    .tags(|it| Some(&it.spec()?.notes))
+    .only(|it| !for_balancing || it.spec().is_none_or(|spec| spec.static_nat.is_none()))
+    .fields(&["ipaddress", "associatednetworkid", "forvirtualnetwork", "networkid", "issourcenat"])
+    .fields(&["isstaticnat", "state", "vlanid", "vpcid", "zoneid"])
+    .keyword_in(&["ipaddress"])
+    .sorted_by(|it| (it.spec().is_none(), it.spec().map(|spec| (spec.created_ms, it.id()))))
+    .answer("publicipaddress", |it| match *it {
+        Listed::Held(id, spec) => describe_address(world, zone, id, spec),
+        Listed::Free(free) => free.clone(),
+    })
+}
+
+/// A row of `listPublicIpAddresses`.
+enum Listed<'a> {
+    Held(PublicAddressId, &'a PublicAddress),
+    Free(&'a responses::PublicAddress),
+}
+
+impl<'a> Listed<'a> {
+    fn id(&self) -> Uuid {
+        match *self {
+            Self::Held(id, _) => id.into(),
+            Self::Free(free) => free.id.parse().unwrap_or_default(),
+        }
     }
-    let filters = [
-        "id",
-        "ipaddress",
-        "associatednetworkid",
-        "forvirtualnetwork",
-        "networkid",
-        "issourcenat",
-        "isstaticnat",
-        "state",
-        "vlanid",
-        "vpcid",
-        "zoneid",
-    ];
-    keep(&mut rows, parameters, &filters)?;
-    search(&mut rows, parameters, &["ipaddress"])?;
-    Ok(Page::from_parameters(parameters)?.of("publicipaddress", rows))
+
+    const fn spec(&self) -> Option<&'a PublicAddress> {
+        match *self {
+            Self::Held(_, spec) => Some(spec),
+            Self::Free(_) => None,
+        }
+    }
 }
 
 /// Lists free public addresses. With `forvirtualnetwork=false`, lists the addresses that VMs can get in the

@@ -13,8 +13,8 @@ use crate::context::networks::NetworkView;
 use crate::context::request::Request;
 use crate::describe::PHYSICAL_NETWORK;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, keep, search, to_rows};
 use crate::parameters::addressing;
 
 /// The maximum number of public address ranges. The limit exists because every Corral process caches all
@@ -87,14 +87,16 @@ pub(super) const COMMANDS: &[Command] = &[
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let (parameters, (zone, _)) = (request.parameters, request.zone()?);
-    let mut ranges: Vec<_> = request.world.public_ranges.specs().collect();
-    ranges.sort_by_key(|(_, range)| range.first);
-    let mut rows = to_rows(ranges, |(id, range)| describe_range(zone, id, range));
-    rows.extend(to_rows(request.world.ipv6_uplinks.values(), |range| ipv6_range::describe(zone, range)));
-    keep(&mut rows, parameters, &["id", "zoneid"])?;
-    search(&mut rows, parameters, &["cidr", "startip", "endip", "ip6cidr"])?;
-    Ok(Page::from_parameters(parameters)?.of("vlaniprange", rows))
+    let (world, (zone, _)) = (request.world, request.zone()?);
+    let ipv4 =
+        world.public_ranges.specs().map(|(id, range)| (Some(range.first), describe_range(zone, id, range)));
+    let ipv6 = world.ipv6_uplinks.values().map(|range| (None, ipv6_range::describe(zone, range)));
+    List::for_root_admins(request, ipv4.chain(ipv6))
+        .id_field()
+        .fields(&["zoneid"])
+        .keyword_in(&["cidr", "startip", "endip", "ip6cidr", "vlan"])
+        .sorted_by(|&(first, _)| (first.is_none(), first))
+        .answer("vlaniprange", |(_, range)| range.clone())
 }
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {

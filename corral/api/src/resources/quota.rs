@@ -9,9 +9,9 @@ use crate::change::Change;
 use crate::command::{Command, OWNER, PAGE, Parameter, Unsupported, flag, id, long, number, text};
 use crate::context::request::{ALL_PROJECTS, Request};
 use crate::error::ApiError;
+use crate::list::{Audience, List};
 use crate::output::answer::Answer;
 use crate::output::fields::{domain_name, domain_path};
-use crate::output::rows::Page;
 use crate::parameters::Parameters;
 use crate::time::now_ms;
 
@@ -96,18 +96,22 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     }
     let (world, holder) =
         (request.world, holder(request)?.unwrap_or(Holder::Account(request.caller.account)));
-    let (mut kinds, usage) = (chosen_types(request, holder)?, Usage::new(world, now_ms()).of(holder));
-    if let Some(keyword) = request.parameters.text("keyword")? {
-        kinds.retain(|kind| kind.name().contains(&keyword.to_lowercase()));
-    }
-    Ok(Page::from_parameters(request.parameters)?.render("resourcelimit", kinds, |kind| {
-        responses::ResourceLimit {
+    let usage = Usage::new(world, now_ms()).of(holder);
+    List::accessible(request, chosen_types(request, holder)?, |_| audience(holder))
+        .keyword(|kind, keyword| keyword.is_in(&[kind.name()]))
+        .answer("resourcelimit", |&kind| responses::ResourceLimit {
             scope: scope(world, holder, kind),
             max: max(holder.limit(world, kind)),
             corralmax: holder.implicit_limit(world, kind),
             corralused: Some(usage[kind].div_ceil(kind.scale())),
-        }
-    }))
+        })
+}
+
+const fn audience(holder: Holder) -> Audience {
+    match holder {
+        Holder::Account(account) => Audience::Owner(account),
+        Holder::Domain(domain) => Audience::Domain(domain),
+    }
 }
 
 fn max(limit: Option<u64>) -> i64 {
@@ -128,8 +132,8 @@ fn count(request: &Request<'_>) -> Result<Answer, ApiError> {
             _ => 1,
         }),
     };
-    let rows: Vec<_> = chosen_types(request, holder)?.into_iter().map(describe).collect();
-    Ok(Answer::list("resourcecount", rows.len(), &rows))
+    List::accessible(request, chosen_types(request, holder)?, |_| audience(holder))
+        .unpaged_answer("resourcecount", |&kind| describe(kind))
 }
 
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {

@@ -16,8 +16,8 @@ use crate::change::operation::UserOperation;
 use crate::command::{Command, PAGE, id, map, number};
 use crate::context::request::Request;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, keep, search, to_rows};
 use crate::time::{now_ms, time};
 
 /// The number of migrations that a plan may have unless the caller gives a limit.
@@ -145,13 +145,12 @@ fn requested_steps(request: &Request<'_>, cluster: ClusterId) -> Result<Vec<Reba
 }
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let (world, parameters) = (request.world, request.parameters);
-    let mut plans: Vec<_> = world.rebalances.specs().collect();
-    plans.sort_unstable_by_key(|&(id, plan)| Reverse((plan.created_ms, id)));
-    let mut rows = to_rows(plans, |(id, plan)| describe_plan(world, id, plan));
-    keep(&mut rows, parameters, &["id", "clusterid"])?;
-    search(&mut rows, parameters, &["status"])?;
-    Ok(Page::from_parameters(parameters)?.of("drsPlan", rows))
+    List::for_root_admins(request, request.world.rebalances.specs())
+        .ids(|&(id, _)| id)
+        .fields(&["clusterid"])
+        .keyword_in(&["status"])
+        .sorted_by(|&(id, plan)| Reverse((plan.created_ms, id)))
+        .answer("drsPlan", |&(id, plan)| describe_plan(request.world, id, plan))
 }
 
 fn host_name(world: &World, id: HostId) -> Option<&str> {

@@ -17,8 +17,8 @@ use crate::context::request::Request;
 use crate::context::volumes::{VolumeView, describe_location};
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{CommonFilter, Page};
 use crate::time::{now_ms, time};
 
 const ID: Parameter =
@@ -137,21 +137,14 @@ impl<'w> Group<'w> {
 }
 
 fn rows(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let parameters = request.parameters;
     let owners = request.owners_by(&["id", "virtualmachineid", "volumeid"])?;
-    let common = CommonFilter::new(parameters)?;
-    let (vm, volume) = (parameters.id::<VmId>("virtualmachineid")?, parameters.id::<Uuid>("volumeid")?);
-    let mut groups: Vec<_> = Group::all(request.world).into_values().collect();
-    groups.retain(|group| {
-        owners.include(group.account)
-            && group.disks.iter().any(|(view, _)| {
-                common.matches(group.replacement.job.into(), || (view.name(), ""))
-                    && vm.is_none_or(|vm| view.vm() == Some(vm))
-                    && volume.is_none_or(|id| view.volume.api_id == id)
-            })
-    });
-    groups.sort_by_key(|group| group.replacement.position());
-    Ok(Page::from_parameters(parameters)?.render("replaceddisks", groups, |group| group.describe(request)))
+    List::owned(request, owners, Group::all(request.world).into_values(), |group| group.account)
+        .ids(|group| group.replacement.job)
+        .relation("virtualmachineid", |group, vm: VmId| group.disks.iter().any(|(it, _)| it.vm() == Some(vm)))
+        .relation("volumeid", |group, id: Uuid| group.disks.iter().any(|(it, _)| it.volume.api_id == id))
+        .keyword(|group, keyword| group.disks.iter().any(|(it, _)| keyword.is_in(&[&it.name()])))
+        .sorted_by(|group| group.replacement.position())
+        .answer("replaceddisks", |group| group.describe(request))
 }
 
 fn restore(request: &Request<'_>) -> Result<Change, ApiError> {

@@ -6,8 +6,8 @@ use corral_responses as responses;
 use crate::command::{Command, PAGE, id, text};
 use crate::context::request::Request;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{filtered, keep, to_rows};
 
 pub(super) const COMMANDS: &[Command] = &[Command::read("listRoles", "Lists roles", roles)
     .takes(&[id("id"), text("name"), text("type"), text("state").always("enabled")])
@@ -58,13 +58,11 @@ pub(super) fn role_id(role: Role, is_read_only: bool) -> String {
 }
 
 fn roles(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let mut rows = to_rows(ROLES, describe_role);
     // CloudStack calls the type of the root administrators `Admin`.
-    match request.parameters.text("type")? {
-        Some(kind) if kind.eq_ignore_ascii_case("Admin") => {
-            rows.retain(|row| *row.field("type") == "RootAdmin")
-        }
-        _ => keep(&mut rows, request.parameters, &["type"])?,
-    }
-    filtered("role", rows, request.parameters)
+    let kind = request.parameters.text("type")?;
+    List::public(request, ROLES)
+        .id_field()
+        .field_is("type", kind.map(|it| if it.eq_ignore_ascii_case("Admin") { "RootAdmin" } else { it }))
+        .name_and_keyword(&[])
+        .answer("role", |&role| describe_role(role))
 }

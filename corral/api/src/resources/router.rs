@@ -1,7 +1,7 @@
 //! The network infrastructure in CloudStack's terms: gateways are virtual routers, and the hosts' network is the
 //! only physical network.
 
-use corral_model::{Role, World};
+use corral_model::{NetworkId, Role, World};
 use corral_responses as responses;
 
 use crate::command::{Command, OWNERS, PAGE, flag, id, text};
@@ -10,8 +10,8 @@ use crate::context::request::Request;
 use crate::derived_id::derived_id;
 use crate::describe::{self, PHYSICAL_NETWORK};
 use crate::error::ApiError;
+use crate::list::{Audience, List};
 use crate::output::answer::Answer;
-use crate::output::rows::{described_rows, field_filter, filtered, keep, to_rows};
 use crate::time::time;
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -44,26 +44,24 @@ pub(super) const COMMANDS: &[Command] = &[
 ];
 
 fn routers(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let (world, parameters, owners) = (request.world, request.parameters, request.owners()?);
-    let (is_admin, has_network) =
-        (request.caller.role == Role::Admin, field_filter(parameters, "networkid")?);
+    let (world, is_admin) = (request.world, request.caller.role == Role::Admin);
     // No account owns the shared network.
-    let shared = NetworkView::shared(world).filter(|_| is_admin && !request.names_owner());
-    let isolated =
-        NetworkView::all_owned(world).filter(|network| network.account.is_some_and(|it| owners.include(it)));
-    let networks = shared.into_iter().chain(isolated).filter(|network| {
-        let is_vpc = network.is_vpc();
-        parameters.flag("forvpc", is_vpc) == is_vpc
-            && (has_network((!is_vpc).then_some(network.id))
-                || network.tiers(world).iter().any(|tier| has_network(Some(tier.id))))
-    });
-    let networks =
-        networks.filter(|it| it.gateway().is_some() && it.spec().is_some() && world.zone().is_some());
-    let mut rows = to_rows(networks, |network| {
-        describe_router(world, &network, is_admin).expect("the network should have a gateway")
-    });
-    keep(&mut rows, parameters, &["state", "zoneid", "hostid", "podid", "clusterid", "vpcid"])?;
-    filtered("router", rows, parameters)
+    let shared = NetworkView::shared(world).filter(|_| !request.names_owner());
+    let networks = shared.into_iter().chain(NetworkView::all_owned(world).filter(|it| it.account.is_some()));
+    let network = request.parameters.text("networkid")?.map(|id| id.parse::<NetworkId>().ok());
+    List::owned(request, request.owners()?, networks, |it| {
+        it.account.map_or(Audience::RootAdmins, Audience::Owner)
+    })
+    .only(|it| it.gateway().is_some() && it.spec().is_some() && world.zone().is_some())
+    .flag("forvpc", NetworkView::is_vpc)
+    .filter(network, |it, &id| {
+        !it.is_vpc() && Some(it.id) == id || it.tiers(world).iter().any(|tier| Some(tier.id) == id)
+    })
+    .id_field()
+    .fields(&["state", "zoneid", "hostid", "podid", "clusterid", "vpcid"])
+    // The name contains that of the network or the VPC, which CloudStack also searches.
+    .name_and_keyword(&[])
+    .answer("router", |it| describe_router(world, it, is_admin).expect("the network should have a gateway"))
 }
 
 fn physical_networks(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -77,9 +75,11 @@ fn physical_networks(request: &Request<'_>) -> Result<Answer, ApiError> {
         broadcastdomainrange: "ZONE".into(),
         isolationmethods: if zone.networking.overlay { "VXLAN" } else { "" }.into(),
     };
-    let mut rows = described_rows((request.caller.role == Role::Admin).then_some(only));
-    keep(&mut rows, request.parameters, &["zoneid"])?;
-    filtered("physicalnetwork", rows, request.parameters)
+    List::for_root_admins(request, [only])
+        .id_field()
+        .fields(&["zoneid"])
+        .name_and_keyword(&[])
+        .answer("physicalnetwork", Clone::clone)
 }
 
 /// Describes a network's gateway. Returns `None` if the network has none.

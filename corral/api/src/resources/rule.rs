@@ -14,13 +14,12 @@ use corral_model::{
 };
 use uuid::Uuid;
 
-use super::tag::TagFilter;
 use crate::change::operation::pending_resources;
 use crate::context::networks::{NetworkView, address_in, is_held};
 use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::output::rows::id_filter;
-use crate::parameters::Parameters;
+use crate::parameters::{Parameters};
+use crate::list::{List};
 use crate::parameters::addressing::{self, describe_traffic, ports_overlap};
 use crate::time::now_ms;
 
@@ -357,6 +356,12 @@ pub(super) fn public_ip(world: &World, id: PublicAddressId) -> Option<Ipv4Addr> 
     Some(world.public_addresses.status(id)?.address)
 }
 
+/// Returns a function that gives the state of a listed rule.
+pub(super) fn rule_states(world: &World) -> impl Fn(RuleId) -> &'static str {
+    let pending = pending_resources(world);
+    move |id| if pending.contains(&id.into()) { "Add" } else { ACTIVE }
+}
+
 /// The result of looking up a gateway rule: the rule, its network, and its kind-specific parameters of type
 /// `T`.
 #[derive(Clone)]
@@ -400,30 +405,20 @@ impl<'a, T> Found<'a, T> {
         Ok(found)
     }
 
-    /// Returns the rules that match the owner, `tags` and `networkid` filters, oldest first and each with its state.
+    /// Lists the rules of one kind, oldest first, with the filters that all kinds have.
     /// `address` is the name of the parameter that filters by public address.
     pub(super) fn listed(
         request: &Request<'a>,
         address: &str,
         kind: Kind<T>,
-    ) -> Result<Vec<(&'static str, Self)>, ApiError> {
-        let parameters = request.parameters;
-        let (owners, tags) = (request.owners_by(&["id", "networkid", address])?, TagFilter::new(parameters)?);
-        let (network, address) =
-            (parameters.id::<NetworkId>("networkid")?, parameters.if_declared(address, Parameters::id)?);
-        let has_id = id_filter(parameters)?;
-        let matching = Self::all(request.world, kind).filter(|found| {
-            has_id(found.id.into())
-                && owners.include(found.rule.account)
-                && tags.matches(&found.rule.notes)
-                && network.is_none_or(|network| network == found.inner())
-                && (address.is_none() || address == address_of(&found.rule.action))
-        });
-        let pending = pending_resources(request.world);
-        let state = |id: RuleId| if pending.contains(&id.into()) { "Add" } else { ACTIVE };
-        let mut listed: Vec<_> = matching.map(|found| (state(found.id), found)).collect();
-        listed.sort_by_key(|(_, found)| (found.rule.created_ms, found.id));
-        Ok(listed)
+    ) -> Result<List<'a, Self>, ApiError> {
+        let owners = request.owners_by(&["id", "networkid", address])?;
+        Ok(List::owned(request, owners, Self::all(request.world, kind), |found| found.rule.account)
+            .ids(|found| found.id)
+            .relation("networkid", |found, network: NetworkId| found.inner() == network)
+            .relation(address, |found, address| address_of(&found.rule.action) == Some(address))
+            .tags(|found| Some(&found.rule.notes))
+            .sorted_by(|found| (found.rule.created_ms, found.id)))
     }
 
     /// Returns the network whose NICs receive the rule's connections.

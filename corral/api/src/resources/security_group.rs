@@ -9,7 +9,6 @@ use corral_model::{
 use corral_responses as responses;
 use uuid::Uuid;
 
-use super::tag::TagFilter;
 use crate::change::Change;
 use crate::change::operation::UserOperation;
 use crate::command::{Command, OWNER, OWNERS, PAGE, Parameter, id, list, map, number, text};
@@ -17,8 +16,8 @@ use crate::context::networks::{find_security_group, has_overlay, security_groups
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::Page;
 use crate::parameters::addressing::{self, describe_traffic};
 
 /// The maximum number of groups of one account.
@@ -203,23 +202,16 @@ fn list_groups(request: &Request<'_>) -> Result<Answer, ApiError> {
     if !has_overlay(world) {
         return Ok(Answer::default());
     }
-    let (owners, tags) = (request.owners_by(&["id", "virtualmachineid"])?, TagFilter::new(parameters)?);
-    let (wanted, name) = (parameters.id::<SecurityGroupId>("id")?, parameters.text("securitygroupname")?);
+    let owners = request.owners_by(&["id", "virtualmachineid"])?;
     let vm = parameters.is_set("virtualmachineid").then(|| request.vm("virtualmachineid")).transpose()?;
-    let keyword = parameters.text("keyword")?.unwrap_or_default().to_lowercase();
-    let mut found: Vec<_> = security_groups(world)
-        .filter(|(id, group)| {
-            owners.include(group.account)
-                && tags.matches(&group.notes)
-                && wanted.is_none_or(|wanted| wanted == *id)
-                && name.is_none_or(|name| has_name(group, name))
-                && vm.is_none_or(|(_, vm)| vm.security_groups.contains(id))
-                && [&group.name, &group.description].iter().any(|text| text.to_lowercase().contains(&keyword))
-        })
-        .collect();
-    found.sort_by_key(|(id, group)| (&group.name, *id));
-    Ok(Page::from_parameters(parameters)?
-        .render("securitygroup", found, |(id, group)| describe_group(world, id, group)))
+    List::owned(request, owners, security_groups(world), |(_, group)| group.account)
+        .among(parameters.id::<SecurityGroupId>("id")?, |&(id, _)| id)
+        .filter(vm, |(id, _), (_, vm)| vm.security_groups.contains(id))
+        .text("securitygroupname", |&(_, group)| &group.name)
+        .tags(|(_, group)| Some(&group.notes))
+        .keyword(|(_, group), keyword| keyword.is_in(&[&group.name, &group.description]))
+        .sorted_by(|&(id, group)| (&group.name, id))
+        .answer("securitygroup", |&(id, group)| describe_group(world, id, group))
 }
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {

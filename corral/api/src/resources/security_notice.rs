@@ -15,8 +15,9 @@ use tokio::time::timeout;
 use crate::auth::caller::Caller;
 use crate::command::{Command, HandlerFuture, PAGE, text};
 use crate::context::api::Api;
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::output::rows::Page;
+use crate::list::List;
 use crate::parameters::Parameters;
 use crate::time::now_ms;
 
@@ -34,7 +35,7 @@ pub(super) const COMMANDS: &[Command] = &[Command::wait(
 .only_for(Role::Admin)
 .returns::<responses::SecurityNotice>()];
 
-fn list<'a>(api: &'a Api, _: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
+fn list<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
         let wanted = parameters.text("profile")?.map(|it| SECURITY_PROFILE.definition.normalize(it));
         let wanted = wanted.transpose().map_err(ApiError::parameter)?;
@@ -53,10 +54,10 @@ fn list<'a>(api: &'a Api, _: Caller, parameters: &'a Parameters) -> HandlerFutur
         if let Some(strict) = strict.filter(|_| notices.iter().all(|it| it.severity != Severity::Error)) {
             notices.extend(blocked_webhooks(strict).await);
         }
-        if let Some(keyword) = parameters.text("keyword")?.map(str::to_lowercase) {
-            notices.retain(|notice| notice.summary.to_lowercase().contains(&keyword));
-        }
-        Ok(Page::from_parameters(parameters)?.render("securitynotice", notices, describe))
+        let world = api.cache.world();
+        List::for_root_admins(&Request::new(api, &world, caller, parameters), notices)
+            .keyword(|notice, keyword| keyword.is_in(&[&notice.summary]))
+            .answer("securitynotice", |notice| describe(notice.clone()))
     })
 }
 

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use uuid::Uuid;
 
 use super::restart::{self, RESTART};
-use super::tag::{TagFilter, initial_notes};
+use super::tag::{initial_notes};
 use super::volume;
 use crate::auth::caller::Caller;
 use crate::change::Change;
@@ -22,8 +22,8 @@ use crate::context::request::Request;
 use crate::context::volumes::{VolumeView, describe_location, source_api_id};
 use crate::describe::{self, OS_NAME, OS_TYPE};
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{CommonFilter, Page, field_filter, keep_named};
 use crate::parameters::schedule::interval_name;
 use crate::time::{now_ms, time};
 
@@ -81,40 +81,37 @@ pub(super) const COMMANDS: &[Command] = &[
 
 fn snapshots(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, parameters) = (request.world, request.parameters);
-    let (owners, common) = (request.owners_by(&["id", "ids", "volumeid"])?, CommonFilter::new(parameters)?);
-    let in_zone = field_filter(parameters, "zoneid")?(world.zone().map(|(id, _)| id));
-    let has_interval = field_filter(parameters, "intervaltype")?;
-    let (tags, volume) = (TagFilter::new(parameters)?, parameters.id::<Uuid>("volumeid")?);
+    let owners = request.owners_by(&["id", "ids", "volumeid"])?;
     let location = parameters.id("storageid")?.map(|id| request.location("storageid", id)).transpose()?;
     let unfinished = world.jobs.values().filter(|job| job.outcome.is_none()).filter_map(|job| job.decode());
     let deleted: BTreeSet<_> = unfinished
         .filter_map(|(id, command): (_, SnapshotCommand)| (command == SnapshotCommand::Delete).then_some(id))
         .collect();
     let shown_state = |id| if deleted.contains(&id) { "Destroying" } else { state(world, id).0 };
-    let mut found: Vec<_> = world.snapshots.specs().collect();
-    found.retain(|&(id, snapshot)| {
-        let kind = if snapshot.interval.is_some() { "RECURRING" } else { "MANUAL" };
-        snapshot.vm_snapshot.is_none()
-            && in_zone
-            && owners.include(snapshot.account)
-            && common.matches(id.into(), || (&snapshot.name, shown_state(id)))
-            && has_interval(Some(interval_name(snapshot.interval)))
-            && tags.matches(&snapshot.notes)
-            && volume.is_none_or(|volume| volume == source_api_id(snapshot))
-            && location
-                .is_none_or(|it| world.snapshots.status(id).is_some_and(|status| status.disk.location == it))
-            && (parameters.allows("snapshottype", kind)
-                || parameters.allows("snapshottype", interval_name(snapshot.interval)))
-    });
-    keep_named(&mut found, parameters.text("name")?, |(_, snapshot)| snapshot.name.as_str().into());
-    found.sort_by_cached_key(|&(id, snapshot)| (snapshot_position(world, id, snapshot), id));
-    Ok(Page::from_parameters(parameters)?.render("snapshot", found, |(id, snapshot)| {
-        let mut answer = describe_snapshot(world, request.caller, id, snapshot);
-        if deleted.contains(&id) {
-            (answer.state, answer.revertable) = ("Destroying".into(), false);
-        }
-        answer
-    }))
+    let all = world.snapshots.specs().filter(|(_, snapshot)| snapshot.vm_snapshot.is_none());
+    List::owned(request, owners, all, |(_, snapshot)| snapshot.account)
+        .ids(|&(id, _)| id)
+        .reference("zoneid", |_| Some(world.zone()?.0))
+        .relation("volumeid", |(_, snapshot), volume: Uuid| source_api_id(snapshot) == volume)
+        .filter(location, |&(id, _), &it| {
+            world.snapshots.status(id).is_some_and(|status| status.disk.location == it)
+        })
+        .text("intervaltype", |(_, snapshot)| interval_name(snapshot.interval))
+        .filter(parameters.text("snapshottype")?, |(_, snapshot), wanted| {
+            let kind = if snapshot.interval.is_some() { "RECURRING" } else { "MANUAL" };
+            wanted.eq_ignore_ascii_case(kind) || wanted.eq_ignore_ascii_case(interval_name(snapshot.interval))
+        })
+        .name("name", |(_, snapshot)| snapshot.name.as_str().into())
+        .tags(|(_, snapshot)| Some(&snapshot.notes))
+        .keyword(|&(id, snapshot), keyword| keyword.is_in(&[&snapshot.name, shown_state(id)]))
+        .sorted_by(|&(id, snapshot)| (snapshot_position(world, id, snapshot), id))
+        .answer("snapshot", |&(id, snapshot)| {
+            let mut answer = describe_snapshot(world, request.caller, id, snapshot);
+            if deleted.contains(&id) {
+                (answer.state, answer.revertable) = ("Destroying".into(), false);
+            }
+            answer
+        })
 }
 
 /// Returns a snapshot's state, and the reason if it has failed.

@@ -15,8 +15,8 @@ use crate::context::volumes::VolumeView;
 use crate::derived_id::derived_id;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, id_filter};
 use crate::parameters::schedule::{
     INTERVALS, check_time_zone, interval_name, parse_interval, parse_schedule,
 };
@@ -71,22 +71,19 @@ const DELETED_MAX: usize = 100;
 
 fn policies(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, parameters) = (request.world, request.parameters);
-    let (owners, has_id) = (request.owners_by(&["id", "volumeid"])?, id_filter(parameters)?);
+    let owners = request.owners_by(&["id", "volumeid"])?;
     let wanted = parameters.is_set("volumeid").then(|| request.volume("volumeid")).transpose()?;
-    let keyword = parameters.text("keyword")?.map(str::to_lowercase);
-    let found = world.snapshot_policies.specs().filter_map(|(id, policy)| {
-        let view = VolumeView::find(world, policy.volume)?;
-        let fits = has_id(id.into())
-            && owners.include(view.volume.account)
-            && wanted.is_none_or(|it| it.volume.id == policy.volume)
-            && keyword.as_ref().is_none_or(|keyword| view.name().to_lowercase().contains(keyword));
-        fits.then_some((id, policy, view))
-    });
-    let mut found: Vec<_> = found.collect();
-    // Terraform takes a volume's last policy for the one that it has just created.
-    found.sort_unstable_by_key(|(id, policy, _)| (saved_ms(policy), *id));
-    let page = Page::from_parameters(parameters)?;
-    Ok(page.render("snapshotpolicy", found, |(id, policy, view)| describe_policy(world, id, policy, &view)))
+    let all = world
+        .snapshot_policies
+        .specs()
+        .filter_map(|(id, it)| Some((id, it, VolumeView::find(world, it.volume)?)));
+    List::owned(request, owners, all, |(.., view)| view.volume.account)
+        .ids(|&(id, ..)| id)
+        .filter(wanted, |(_, policy, _), wanted| policy.volume == wanted.volume.id)
+        .keyword(|(.., view), keyword| keyword.is_in(&[&view.name()]))
+        // Terraform takes a volume's last policy for the one that it has just created.
+        .sorted_by(|&(id, policy, _)| (saved_ms(policy), id))
+        .answer("snapshotpolicy", |(id, policy, view)| describe_policy(world, *id, policy, view))
 }
 
 /// Returns the time at which a policy was created or last replaced.

@@ -1,6 +1,6 @@
 //! Tags: key-value pairs that owners attach to projects, VMs, templates, and networking and storage resources.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use corral_model::{
     AccountId, NetworkSpec, Notes, PublicAddress, Record, Resource as _, Role, Snapshot, SnapshotPolicy,
@@ -17,9 +17,9 @@ use crate::context::request::Request;
 use crate::context::volumes::{VolumeRecord, VolumeView};
 use crate::describe;
 use crate::error::ApiError;
-use crate::list_limit::ListLimit;
+use crate::list::{Audience, List};
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, is_same_text};
+use crate::output::fields::is_same_text;
 use crate::parameters::Parameters;
 
 /// The maximum number of tags on one resource.
@@ -58,15 +58,6 @@ pub(super) const COMMANDS: &[Command] = &[
 
 fn tags(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, owners) = (request.world, request.owners_by(&["resourceid"])?);
-    let parameters = request.parameters;
-    let [key, value] = ["key", "value"].map(|name| parameters.text(name));
-    let [resourceid, resourcetype, customer] =
-        ["resourceid", "resourcetype", "customer"].map(|name| parameters.text(name));
-    let (key, value, resourceid, resourcetype, customer) =
-        (key?, value?, resourceid?, resourcetype?, customer?);
-    let keyword = parameters.text("keyword")?.map(str::to_lowercase);
-    let fits = |wanted: Option<&str>, text: &str| wanted.is_none_or(|wanted| is_same_text(text, wanted));
-
     let vms = world.vms.specs().map(|(id, vm)| (Some(vm.account), "UserVm", Uuid::from(id), &vm.notes));
     let templates = world
         .templates
@@ -76,29 +67,21 @@ fn tags(request: &Request<'_>) -> Result<Answer, ApiError> {
         ProjectView::all(world).map(|it| (Some(it.id), "Project", it.id.into(), &it.project.notes));
     let resources =
         vms.chain(templates).chain(networking_notes(world)).chain(storage_notes(world)).chain(projects);
-    let resources: Vec<_> = resources
-        .filter(|&(owner, kind, id, notes)| {
-            !notes.tags.is_empty()
-                && owner.is_none_or(|owner| owners.include(owner))
-                && fits(resourcetype, kind)
-                && resourceid.is_none_or(|wanted| is_same_text(&id.to_string(), wanted))
-        })
-        .collect();
+    let tagged = resources.filter(|(.., notes)| !notes.tags.is_empty());
     // An account can have far more tags than resources, so the filters read the stored texts and not rendered rows.
-    let tags = resources.iter().flat_map(|resource| resource.3.tags.iter().map(move |tag| (resource, tag)));
-    let found = tags.take_while(|_| parameters.list_limit().allows_row()).filter(|&(resource, tag)| {
-        let mentions =
-            |keyword: &String| [tag.0, tag.1].iter().any(|text| text.to_lowercase().contains(keyword));
-        fits(key, tag.0)
-            && fits(value, tag.1)
-            && (customer.is_none() || resource.3.customers.get(tag.0).is_some_and(|it| fits(customer, it)))
-            && keyword.as_ref().is_none_or(mentions)
-    });
-    Ok(Page::from_parameters(parameters)?.render(
-        "tag",
-        found.collect(),
-        |(&(owner, kind, id, notes), tag)| describe::tag(world, owner, (kind, &id.to_string()), notes, tag),
-    ))
+    List::owned(request, owners, tagged, |(owner, ..)| owner.map_or(Audience::Everyone, Audience::Owner))
+        .text("resourcetype", |&(_, kind, ..)| kind)
+        .reference("resourceid", |&(_, _, id, _)| Some(id))
+        .flat_map(|resource| resource.3.tags.iter().map(move |tag| (resource, tag)))?
+        .text("key", |&(_, (key, _))| key)
+        .text("value", |&(_, (_, value))| value)
+        .filter(request.parameters.text("customer")?, |&((.., notes), (key, _)), wanted| {
+            notes.customers.get(key).is_some_and(|customer| is_same_text(customer, wanted))
+        })
+        .keyword(|&(_, (key, value)), keyword| keyword.is_in(&[key, value]))
+        .answer("tag", |&((owner, kind, id, notes), tag)| {
+            describe::tag(world, owner, (kind, &id.to_string()), notes, tag)
+        })
 }
 
 /// Iterates over all networking resources, yielding the owner, resource type, ID and API metadata (such as
@@ -336,50 +319,5 @@ impl TagEdit<'_> {
         (self.change)(notes(&mut record))?;
         self.transaction = std::mem::take(&mut self.transaction).set(path, known, &record);
         Ok(())
-    }
-}
-
-/// The `tags` parameter of a list command.
-pub(super) struct TagFilter {
-    /// The keys and values in lower case.
-    wanted: BTreeSet<[String; 2]>,
-    limit: ListLimit,
-}
-
-impl TagFilter {
-    pub(super) fn new(parameters: &Parameters) -> Result<Self, ApiError> {
-        if parameters.text("tags")?.is_some() {
-            return Err(ApiError::parameter("tags is a map; pass tags[0].key=KEY and tags[0].value=VALUE"));
-        }
-        Ok(Self { wanted: in_lower_case(&parameters.pairs("tags")?), limit: parameters.list_limit().clone() })
-    }
-
-    /// Returns whether a resource has all wanted tags, ignoring case.
-    pub(super) fn matches(&self, notes: &Notes) -> bool {
-        self.wanted.is_empty()
-            || self.wanted.len() <= notes.tags.len()
-                && self.limit.allows_row()
-                && self.wanted.is_subset(&in_lower_case(&notes.tags))
-    }
-}
-
-fn in_lower_case(tags: &BTreeMap<String, String>) -> BTreeSet<[String; 2]> {
-    let lower = |text: &String| text.chars().flat_map(char::to_lowercase).collect::<String>();
-    tags.iter().map(|(key, value)| [lower(key), lower(value)]).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn tag_filter_ignores_case_and_stops_at_the_time_limit() {
-        let pairs =
-            [("tags[0].ab", "C"), ("tags[1].AB", "c")].map(|(name, value)| (name.into(), value.into()));
-        let limit = ListLimit::new(Some(std::time::Instant::now()), None);
-        let filter = TagFilter::new(&Parameters::new(&pairs).with_list_limit(limit.clone())).unwrap();
-        let notes = |value: &str| Notes { tags: [("aB".into(), value.into())].into(), ..Notes::default() };
-        assert!(filter.matches(&notes("c")) && !filter.matches(&notes("d")));
-        assert!(!(0..100).all(|_| filter.matches(&notes("c"))) && limit.is_late());
     }
 }

@@ -29,8 +29,8 @@ use crate::context::request::Request;
 use crate::context::{devices, hardware_profile, stored};
 use crate::describe::{self, OsType};
 use crate::error::ApiError;
+use crate::list::{Audience, List};
 use crate::output::answer::Answer;
-use crate::output::rows::{Row, filtered, keep, keep_if, to_rows};
 use crate::parameters::Parameters;
 use crate::parameters::checksum;
 use crate::parameters::image_catalog::check_login_user;
@@ -184,18 +184,17 @@ const FILTERS: [&str; 7] =
     ["featured", "self", "selfexecutable", "sharedexecutable", "executable", "community", "all"];
 
 fn templates(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let parameters = request.parameters;
-    let mut rows = rows(request, ("templatefilter", parameters.required("templatefilter")?), false)?;
-    keep(&mut rows, parameters, &["isready", "forcks"])?;
-    filtered("template", rows, parameters)
+    images(request, ("templatefilter", request.parameters.required("templatefilter")?), false)?
+        .fields(&["isready", "forcks"])
+        .answer("template", |&(id, template)| describe_listed(request, id, template))
 }
 
 /// Returns the templates or the ISOs that `filter` selects, which is the value of the parameter `name`.
-fn rows<'a>(
-    request: &'a Request<'_>,
+fn images<'a>(
+    request: &Request<'a>,
     (name, filter): (&str, &str),
     is_iso: bool,
-) -> Result<Vec<Row<'a>>, ApiError> {
+) -> Result<List<'a, (TemplateId, &'a Versioned<Template>)>, ApiError> {
     let (world, caller, parameters) = (request.world, request.caller, request.parameters);
     let filter = filter.to_lowercase();
     if !FILTERS.contains(&filter.as_str()) {
@@ -207,7 +206,10 @@ fn rows<'a>(
     let owners = request.owners()?;
     let names_account = parameters.has("account") || parameters.has("domainid");
     let names_owner = names_account || parameters.has("projectid");
-    let fits = |template: &Template| {
+    // Terraform polls a new template by its ID with this filter, and takes an empty list for a deletion.
+    let is_polled = filter == "executable" && parameters.is_set("id");
+    let must_be_ready = filter.ends_with("executable") && !is_polled;
+    let fits = move |template: &Template| {
         let is_own =
             if names_owner { owners.include(template.account) } else { template.account == caller.account };
         match filter.as_str() {
@@ -226,35 +228,37 @@ fn rows<'a>(
             _ => template.public || !world.is_project(template.account) || owners.include(template.account),
         }
     };
-    let mut templates: Vec<_> = world.templates.iter().filter(|(_, template)| fits(template)).collect();
-    let tags = super::tag::TagFilter::new(parameters)?;
-    templates.retain(|(_, template)| template.is_iso == is_iso && tags.matches(&template.notes));
-    templates.sort_by_key(|(id, template)| {
+    let all = world.templates.specs().filter(move |(_, template)| template.is_iso == is_iso);
+    Ok(List::accessible(
+        request,
+        all,
+        |(_, it)| if it.public { Audience::Everyone } else { it.account.into() },
+    )
+    .ids(|&(id, _)| id)
+    .only(move |(_, template)| fits(template))
+    .tags(|(_, template)| Some(&template.notes))
+    .field_is("isready", must_be_ready.then_some("true"))
+    .field_is("zoneid", parameters.text("zoneid")?.filter(|&zone| zone != ALL_ZONES))
+    .name_and_keyword(&[])
+    .sorted_by(|&(id, template)| {
         let key = template.notes.settings.get("sortkey").and_then(Value::as_i64);
-        (key.unwrap_or(0), template.created_ms, **id)
+        (key.unwrap_or(0), template.created_ms, id)
+    }))
+}
+
+fn describe_listed(request: &Request<'_>, id: TemplateId, template: &Template) -> Answer {
+    let (world, caller) = (request.world, request.caller);
+    let host = template.host.filter(|_| caller.role == Role::Admin);
+    let mut row = Answer::new(&responses::Template {
+        corralhostid: host.map(|id| id.to_string()),
+        corralhost: host.and_then(|id| stored::holder_name(world, id)).map(Into::into),
+        ..describe_template(request, id, template)
     });
-    let mut rows = to_rows(templates, move |(&id, template)| {
-        let host = template.host.filter(|_| caller.role == Role::Admin);
-        let mut row = Answer::new(&responses::Template {
-            corralhostid: host.map(|id| id.to_string()),
-            corralhost: host.and_then(|id| stored::holder_name(world, id)).map(Into::into),
-            ..describe_template(request, id, template)
-        });
-        // The URL may contain a password or a file path on a host.
-        if !caller.may_use(world, template.account) {
-            row.swap_remove("url");
-        }
-        row
-    });
-    // Terraform polls a new template by its ID with this filter, and takes an empty list for a deletion.
-    let is_polled = filter == "executable" && parameters.is_set("id");
-    if filter.ends_with("executable") && !is_polled {
-        keep_if(&mut rows, parameters, |row| *row.field("isready") == true);
+    // The URL may contain a password or a file path on a host.
+    if !caller.may_use(world, template.account) {
+        row.swap_remove("url");
     }
-    if parameters.text("zoneid")? != Some(ALL_ZONES) {
-        keep(&mut rows, parameters, &["zoneid"])?;
-    }
-    Ok(rows)
+    row
 }
 
 fn register(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -317,7 +321,7 @@ fn register_image(request: &Request<'_>, format: ImageFormat, is_iso: bool) -> R
     let id: TemplateId = Uuid::new_v4().into();
     let row = describe_template(request, id, &template);
     let transaction = Transaction::default().create(path::template(id), &request.sealer.sealed(template));
-    Ok(Change { transaction, answer: Answer::list(if is_iso { "iso" } else { "template" }, 1, &[row]) })
+    Ok(Change { transaction, answer: Answer::single_row(if is_iso { "iso" } else { "template" }, &row) })
 }
 
 /// Creates a template, and a job that copies a volume or snapshot into it.

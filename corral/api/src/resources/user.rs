@@ -18,9 +18,9 @@ use crate::command::{Command, Fixed, HandlerFuture, PAGE, Unsupported, flag, id,
 use crate::context::api::Api;
 use crate::context::request::Request;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
 use crate::output::fields::domain_name;
-use crate::output::rows::{Page, keep, keep_named, search, to_rows};
 use crate::parameters::Parameters;
 use crate::time::{now_ms, time};
 
@@ -115,26 +115,28 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, caller, owners) = (request.world, request.caller, request.owners()?);
     let asks_for_owners =
         ["id", "account", "domainid", "listall"].iter().any(|name| request.parameters.has(name));
-    let is_shown = |user: &User| {
-        let domain = world.accounts.get(&user.account).map(|account| account.domain);
-        match asks_for_owners {
-            true => owners.include(user.account),
-            // Without an owner filter, an administrator sees the users that they may manage in their own domain.
-            false => domain == Some(caller.domain) && caller.may_use(world, user.account),
-        }
-    };
-    let mut users: Vec<_> = world.users.iter().filter(|(_, user)| is_shown(user)).collect();
-    users.sort_by_key(|(id, user)| (user.created_ms, **id));
-    let mut rows = to_rows(users, |(id, user)| describe_user(world, *id, user));
-    keep(&mut rows, request.parameters, &["id", "state", "accounttype"])?;
-    search(
-        &mut rows,
-        request.parameters,
-        &["username", "firstname", "lastname", "email", "account", "state"],
-    )?;
-    let name = request.parameters.text("username")?;
-    keep_named(&mut rows, name, |row| row.field("username").as_str().unwrap_or_default().into());
-    Ok(Page::from_parameters(request.parameters)?.of("user", rows))
+    let owners = if asks_for_owners { owners } else { request.accessible_owners() };
+    let account = |user: &User| world.accounts.get(&user.account);
+    List::owned(request, owners, world.users.specs(), |(_, user)| user.account)
+        .ids(|&(id, _)| id)
+        // Without an owner filter, an administrator sees the users that they may manage in their own domain.
+        .only(|(_, user)| asks_for_owners || account(user).is_some_and(|it| it.domain == caller.domain))
+        .name("username", |(_, user)| user.name.as_str().into())
+        .fields(&["state", "accounttype"])
+        .keyword_in_or(
+            &["username", "firstname", "lastname", "email", "account", "state"],
+            |(_, user), keyword| {
+                account(user).is_some_and(|account| {
+                    keyword.is(match account.role {
+                        Role::User => "NORMAL",
+                        Role::DomainAdmin => "DOMAIN_ADMIN",
+                        Role::Admin => "ADMIN",
+                    })
+                })
+            },
+        )
+        .sorted_by(|&(id, user)| (user.created_ms, id))
+        .answer("user", |&(id, user)| describe_user(world, id, user))
 }
 
 /// Builds a new user from the request's parameters.

@@ -11,7 +11,6 @@ use uuid::Uuid;
 
 use super::restart::{self, RESTART};
 use super::snapshot::default_name;
-use super::tag::TagFilter;
 use super::volume;
 use crate::change::Change;
 use crate::change::operation::UserOperation;
@@ -20,8 +19,8 @@ use crate::context::request::Request;
 use crate::context::volumes::{VolumeView, source_api_id};
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{CommonFilter, Page, field_filter, keep_named};
 use crate::time::{now_ms, time};
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -69,27 +68,22 @@ const IDS_MAX: usize = 500;
 fn snapshots(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, parameters) = (request.world, request.parameters);
     let owners = request.owners_by(&["vmsnapshotid", "vmsnapshotids", "virtualmachineid"])?;
-    let (mut ids, tags) =
-        (parameters.ids::<VmSnapshotId>("vmsnapshotids", IDS_MAX)?, TagFilter::new(parameters)?);
-    ids.extend(parameters.id::<VmSnapshotId>("vmsnapshotid")?);
-    let common = CommonFilter::new(parameters)?.with_state(parameters.text("state")?);
-    let has_vm = field_filter(parameters, "virtualmachineid")?;
-    let mut found: Vec<_> = world.vm_snapshots.specs().collect();
-    found.retain(|(id, snapshot)| {
-        (ids.is_empty() || ids.contains(id))
-            && owners.include(snapshot.account)
-            && common.matches((*id).into(), || (&snapshot.name, state(world, *id).0))
-            && has_vm(Some(snapshot.vm))
-            && tags.matches(&snapshot.notes)
-    });
-    keep_named(&mut found, parameters.text("name")?, |(_, snapshot)| snapshot.name.as_str().into());
-    // Scripts keep the first rows and delete the rest, because CloudStack lists the newest first.
-    found.sort_unstable_by_key(|(id, snapshot)| std::cmp::Reverse((snapshot.created_ms, *id)));
+    let ids = parameters.ids::<VmSnapshotId>("vmsnapshotids", IDS_MAX)?;
     let lineage = Lineage::new(world, None);
-    let describe =
-        |(id, snapshot): (_, &Versioned<VmSnapshot>)| describe_snapshot(world, &lineage, id, snapshot);
-    // CloudStack writes this key with a capital S in lists only.
-    Ok(Page::from_parameters(parameters)?.render("vmSnapshot", found, describe))
+    List::owned(request, owners, world.vm_snapshots.specs(), |(_, snapshot)| snapshot.account)
+        .ids(|&(id, _)| id)
+        .among(ids.into_iter().chain(parameters.id("vmsnapshotid")?), |&(id, _)| id)
+        .reference("virtualmachineid", |(_, snapshot)| Some(snapshot.vm))
+        .name("name", |(_, snapshot)| snapshot.name.as_str().into())
+        .text("state", |&(id, _)| state(world, id).0)
+        .tags(|(_, snapshot)| Some(&snapshot.notes))
+        .keyword(|&(id, snapshot), keyword| {
+            keyword.is_in(&[&snapshot.name, &snapshot.description, state(world, id).0])
+        })
+        // Scripts keep the first rows and delete the rest, because CloudStack lists the newest first.
+        .sorted_by(|&(id, snapshot)| std::cmp::Reverse((snapshot.created_ms, id)))
+        // CloudStack writes this key with a capital S in lists only.
+        .answer("vmSnapshot", |&(id, snapshot)| describe_snapshot(world, &lineage, id, snapshot))
 }
 
 /// Returns a VM snapshot's state, and the reason if it has failed or has gaps.

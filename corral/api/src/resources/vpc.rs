@@ -10,7 +10,6 @@ use uuid::Uuid;
 use super::network::{DEFAULT_DOMAIN, check_range, describe_network, gateway_host, obstacle};
 use super::network_offering::OfferingView;
 use super::public_address;
-use super::tag::TagFilter;
 use crate::change::Change;
 use crate::change::operation::UserOperation;
 use crate::command::{Command, Fixed, Ignored, OWNER, OWNERS, PAGE, Unsupported, flag, id, list, map, text};
@@ -18,8 +17,8 @@ use crate::context::networks::{NetworkView, has_overlay};
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{described_rows, filtered, id_filter, keep, to_rows};
 use crate::parameters::addressing;
 use crate::time::{now_ms, time};
 
@@ -131,27 +130,24 @@ fn offerings(request: &Request<'_>) -> Result<Answer, ApiError> {
         service: OfferingView::of_tiers().services(true),
         created: time(0),
     };
-    let mut rows =
-        described_rows((has_overlay(request.world) && has_requested_services(request)).then_some(only));
-    keep(&mut rows, request.parameters, &["displaytext", "isdefault", "state"])?;
-    filtered("vpcoffering", rows, request.parameters)
+    List::public(request, has_overlay(request.world).then_some(only))
+        .only(|_| has_requested_services(request))
+        .id_field()
+        .fields(&["displaytext", "isdefault", "state"])
+        .name_and_keyword(&[])
+        .answer("vpcoffering", Clone::clone)
 }
 
 fn vpcs(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let (parameters, owners) = (request.parameters, request.owners()?);
-    let (tags, has_id) = (TagFilter::new(parameters)?, id_filter(parameters)?);
-    let found = NetworkView::all_vpcs(request.world).filter_map(|vpc| Some((vpc, vpc.spec()?)));
-    let found = found.filter(|(vpc, spec)| {
-        has_id(vpc.id.into())
-            && vpc.account.is_some_and(|owner| owners.include(owner))
-            && tags.matches(&spec.notes)
-            && has_requested_services(request)
-    });
-    let mut found: Vec<_> = found.collect();
-    found.sort_by_key(|(vpc, spec)| (spec.created_ms, vpc.id));
-    let mut rows = to_rows(found, |(vpc, spec)| describe_vpc(request, &vpc, spec));
-    keep(&mut rows, parameters, &["displaytext", "cidr", "state", "vpcofferingid", "zoneid"])?;
-    filtered("vpc", rows, parameters)
+    let all = NetworkView::all_vpcs(request.world).filter_map(|vpc| Some((vpc, vpc.spec()?, vpc.account?)));
+    List::owned(request, request.owners()?, all, |&(.., owner)| owner)
+        .ids(|(vpc, ..)| vpc.id)
+        .only(|_| has_requested_services(request))
+        .tags(|(_, spec, _)| Some(&spec.notes))
+        .fields(&["displaytext", "cidr", "state", "vpcofferingid", "zoneid"])
+        .name_and_keyword(&[])
+        .sorted_by(|(vpc, spec, _)| (spec.created_ms, vpc.id))
+        .answer("vpc", |(vpc, spec, _)| describe_vpc(request, vpc, spec))
 }
 
 fn requested_range(request: &Request<'_>) -> Result<Cidr, ApiError> {

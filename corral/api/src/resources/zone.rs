@@ -9,8 +9,8 @@ use crate::command::{Command, Fixed, Ignored, PAGE, Parameter, Unsupported, flag
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{filtered, to_rows};
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listZones", "Lists zones", zones)
@@ -150,16 +150,14 @@ fn zones(request: &Request<'_>) -> Result<Answer, ApiError> {
     // The zone is available to all domains, so `domainid` is validated but does not filter the list.
     request.owners()?;
     let shows_capacity = parameters.flag("showcapacities", false) && request.caller.role == Role::Admin;
-    let describe = |(&id, zone): (_, &Versioned<Zone>)| {
-        describe_zone(id, zone, shows_capacity.then(|| describe::area_capacity(world, Area::default())))
-    };
-    let mut rows = to_rows(world.zones.iter(), describe);
-    let mut vms = world.vms.values().filter_map(|entry| entry.spec.as_ref());
-    if !parameters.flag("available", true) && !vms.any(|vm| vm.account == request.caller.account) {
-        rows.clear();
-    }
-
-    filtered("zone", rows, parameters)
+    let has_vm = || world.vms.specs().any(|(_, vm)| vm.account == request.caller.account);
+    List::public(request, world.zones.specs())
+        .ids(|&(id, _)| id)
+        .only(|_| parameters.flag("available", true) || has_vm())
+        .name_and_keyword(&["description"])
+        .answer("zone", |&(id, zone)| {
+            describe_zone(id, zone, shows_capacity.then(|| describe::area_capacity(world, Area::default())))
+        })
 }
 
 fn describe_zone(id: ZoneId, zone: &Zone, capacity: Option<Vec<responses::Capacity>>) -> responses::Zone {

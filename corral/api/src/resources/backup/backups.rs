@@ -17,8 +17,8 @@ use crate::change::operation::UserOperation;
 use crate::command::{Command, OWNERS, PAGE, Parameter, flag, id, number, text};
 use crate::context::request::Request;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{CommonFilter, Page, field_filter, keep_named};
 use crate::resources::snapshot::default_name;
 use crate::time::now_ms;
 
@@ -75,27 +75,21 @@ pub(crate) const COMMANDS: &[Command] = &[
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let (world, parameters) = (request.world, request.parameters);
-    let (owners, common) = (request.owners_by(&["id", "virtualmachineid"])?, CommonFilter::new(parameters)?);
-    let in_zone = field_filter(parameters, "zoneid")?(world.zone().map(|(id, _)| id));
-    let has_vm = field_filter(parameters, "virtualmachineid")?;
-    let has_offering = field_filter(parameters, "backupofferingid")?;
-    let has_repository = field_filter(parameters, "corralrepositoryid")?;
-    let mut found: Vec<_> = world.backups.specs().collect();
-    found.retain(|&(id, backup)| {
-        in_zone
-            && owners.include(backup.account)
-            && common.matches(id.into(), || (&backup.name, answer::state(world, id).0))
-            && has_vm(Some(backup.vm))
-            && has_offering(backup.offering)
-            && has_repository(Some(backup.repository))
-    });
-    keep_named(&mut found, parameters.text("name")?, |(_, backup)| backup.name.as_str().into());
-    found.sort_by_cached_key(|&(id, _)| (backup_position(world, id), id));
-    if parameters.flag("corralnewestfirst", false) {
-        found.reverse();
-    }
-    Ok(Page::from_parameters(parameters)?.render("backup", found, |(id, it)| answer::backup(request, id, it)))
+    let (world, owners) = (request.world, request.owners_by(&["id", "virtualmachineid"])?);
+    List::owned(request, owners, world.backups.specs(), |(_, backup)| backup.account)
+        .ids(|&(id, _)| id)
+        .reference("zoneid", |_| Some(world.zone()?.0))
+        .reference("virtualmachineid", |(_, backup)| Some(backup.vm))
+        .reference("backupofferingid", |(_, backup)| backup.offering)
+        .reference("corralrepositoryid", |(_, backup)| Some(backup.repository))
+        .name("name", |(_, backup)| backup.name.as_str().into())
+        .keyword(|&(id, backup), keyword| {
+            let vm_name = world.vms.spec(backup.vm).map_or(&backup.vm_name, |vm| &vm.name);
+            keyword.is_in(&[&backup.name, vm_name, answer::state(world, id).0])
+        })
+        .sorted_by(|&(id, _)| (backup_position(world, id), id))
+        .reversed_if(request.parameters.flag("corralnewestfirst", false))
+        .answer("backup", |&(id, backup)| answer::backup(request, id, backup))
 }
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {

@@ -14,8 +14,8 @@ use crate::change::operation::UserOperation;
 use crate::command::{Command, PAGE, Parameter, flag, id, text};
 use crate::context::request::Request;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{described_rows, filtered, keep};
 use crate::time::{now_ms, time};
 
 const ALLOWS_USERS: Parameter = flag("allowuserdrivenbackups").about(
@@ -90,19 +90,20 @@ fn candidates(request: &Request<'_>) -> Result<Answer, ApiError> {
         let offering = BackupOffering { name, description, repository: id, allows_users: true, created_ms };
         describe(request.world, Uuid::from(id).into(), &offering)
     });
-    render(request, all.collect())
+    render(List::for_root_admins(request, all))
 }
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let all = request.world.backup_offerings.specs().map(|(id, it)| describe(request.world, id, it));
-    render(request, all.collect())
+    render(List::public(request, all))
 }
 
-fn render(request: &Request<'_>, mut all: Vec<responses::BackupOffering>) -> Result<Answer, ApiError> {
-    all.sort_by(|left, right| left.name.cmp(&right.name));
-    let mut rows = described_rows(all);
-    keep(&mut rows, request.parameters, &["zoneid"])?;
-    filtered("backupoffering", rows, request.parameters)
+fn render(list: List<'_, responses::BackupOffering>) -> Result<Answer, ApiError> {
+    list.id_field()
+        .fields(&["zoneid"])
+        .name_and_keyword(&[])
+        .sorted_by(|offering| offering.name.clone())
+        .answer("backupoffering", Clone::clone)
 }
 
 fn import(request: &Request<'_>) -> Result<Change, ApiError> {

@@ -20,8 +20,8 @@ use crate::command::{Command, Fixed, HandlerFuture, PAGE, Parameter, Unsupported
 use crate::context::api::Api;
 use crate::context::request::Request;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{described_rows, filtered, keep, to_rows};
 use crate::parameters::Parameters;
 use crate::time::now_ms;
 
@@ -139,15 +139,16 @@ const CHECK_WAIT: Duration = Duration::from_secs(50);
 fn providers(request: &Request<'_>) -> Result<Answer, ApiError> {
     let description = "Encrypted, incremental backups in a directory or in S3".into();
     let provider = responses::BackupProvider { name: PROVIDER.into(), description };
-    filtered("providers", described_rows([provider]), request.parameters)
+    List::for_root_admins(request, [provider]).name_and_keyword(&[]).answer("providers", Clone::clone)
 }
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let mut all: Vec<_> = request.world.backup_repositories.specs().collect();
-    all.sort_unstable_by_key(|(id, repository)| (repository.created_ms, *id));
-    let mut rows = to_rows(all, |(id, it)| answer::repository(request.world, id, it));
-    keep(&mut rows, request.parameters, &["zoneid"])?;
-    filtered("backuprepository", rows, request.parameters)
+    List::for_root_admins(request, request.world.backup_repositories.specs())
+        .ids(|&(id, _)| id)
+        .fields(&["zoneid"])
+        .name_and_keyword(&["provider"])
+        .sorted_by(|&(id, repository)| (repository.created_ms, id))
+        .answer("backuprepository", |&(id, it)| answer::repository(request.world, id, it))
 }
 
 fn add<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {

@@ -14,8 +14,8 @@ use crate::command::{Command, OWNERS, PAGE, Parameter, flag, id, number, text};
 use crate::context::request::Request;
 use crate::derived_id::derived_id;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, field_filter, id_filter};
 use crate::parameters::Parameters;
 use crate::parameters::schedule::{check_time_zone, interval_name, parse_interval, parse_schedule};
 use crate::time::{now_ms, time};
@@ -58,22 +58,14 @@ pub(crate) const COMMANDS: &[Command] = &[
 const KEEP_MAX: u32 = 1000;
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let (world, parameters) = (request.world, request.parameters);
-    let owners = request.owners_by(&["id", "virtualmachineid"])?;
-    let (has_id, has_vm) = (id_filter(parameters)?, field_filter(parameters, "virtualmachineid")?);
-    let keyword = parameters.text("keyword")?.unwrap_or_default().to_lowercase();
-    let found = world.backup_schedules.specs().filter_map(|(id, schedule)| {
-        let vm = world.vms.spec(schedule.vm)?;
-        let fits = has_id(id.into())
-            && has_vm(Some(schedule.vm))
-            && owners.include(vm.account)
-            && vm.name.to_lowercase().contains(&keyword);
-        fits.then_some((id, schedule, vm))
-    });
-    let mut found: Vec<_> = found.collect();
-    found.sort_unstable_by_key(|(id, schedule, vm)| (&vm.name, schedule.interval as u8, *id));
-    Ok(Page::from_parameters(parameters)?
-        .render("backupschedule", found, |(id, it, vm)| describe(id, it, vm)))
+    let (world, owners) = (request.world, request.owners_by(&["id", "virtualmachineid"])?);
+    let all = world.backup_schedules.specs().filter_map(|(id, it)| Some((id, it, world.vms.spec(it.vm)?)));
+    List::owned(request, owners, all, |(.., vm)| vm.account)
+        .ids(|&(id, ..)| id)
+        .reference("virtualmachineid", |(_, schedule, _)| Some(schedule.vm))
+        .keyword(|(.., vm), keyword| keyword.is_in(&[&vm.name]))
+        .sorted_by(|&(id, schedule, vm)| (&vm.name, schedule.interval as u8, id))
+        .answer("backupschedule", |&(id, schedule, vm)| describe(id, schedule, vm))
 }
 
 fn save(request: &Request<'_>) -> Result<Change, ApiError> {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use corral_model::{ClusterId, CurrentUsage, DirectoryUse, GuestState, HostId, Role, World};
 use corral_responses as responses;
 
-use super::{Listed, gb};
+use super::{gb, listed_by};
 use crate::auth::caller::Caller;
 use crate::command::{Command, HandlerFuture};
 use crate::context::api::Api;
@@ -33,15 +33,15 @@ pub(crate) const COMMANDS: &[Command] = &[
 
 fn hosts<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
-        let listed = Listed::<responses::Host>::by(
+        let listed = listed_by::<responses::Host>(
             HOSTS,
             "host",
             &Request::new(api, &api.cache.world(), caller, parameters),
         )?;
-        let ids = listed.rows.iter().filter_map(|host| host.id.parse().ok()).collect();
+        let ids = listed.rows().iter().filter_map(|host| host.id.parse().ok()).collect();
         let usages = api.monitoring.current(ids).await;
         let world = api.cache.world();
-        Ok(listed.extended(|host| describe_host(&world, host, &usages)))
+        Ok(listed.answer("host", |host| describe_host(&world, host, &usages)))
     })
 }
 
@@ -133,13 +133,13 @@ fn clusters<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Han
         let mut members: BTreeMap<ClusterId, BTreeSet<HostId>> = BTreeMap::new();
         let listed = {
             let world = api.cache.world();
-            let listed = Listed::<responses::Cluster>::by(
+            let listed = listed_by::<responses::Cluster>(
                 CLUSTERS,
                 "cluster",
                 &Request::new(api, &world, caller, parameters),
             )?;
             members
-                .extend(listed.rows.iter().filter_map(|row| Some((row.id.parse().ok()?, BTreeSet::new()))));
+                .extend(listed.rows().iter().filter_map(|row| Some((row.id.parse().ok()?, BTreeSet::new()))));
             for &host in world.hosts.keys() {
                 if let Some(hosts) = world.cluster_of(host).and_then(|cluster| members.get_mut(&cluster)) {
                     hosts.insert(host);
@@ -149,7 +149,7 @@ fn clusters<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Han
         };
         let usages = api.monitoring.current(members.values().flatten().copied().collect()).await;
         let world = api.cache.world();
-        Ok(listed.extended(|cluster| {
+        Ok(listed.answer("cluster", |cluster| {
             let hosts = cluster.id.parse().ok().and_then(|id| members.remove(&id)).unwrap_or_default();
             let up = hosts.iter().filter(|id| world.hosts.get(id).is_some_and(|entry| entry.alive)).count();
             let usage = describe_group(&world, &cluster.allocationstate, &hosts, &usages);
@@ -163,14 +163,14 @@ fn zones<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handle
         let (listed, hosts) = {
             let world = api.cache.world();
             let listed =
-                Listed::<responses::Zone>::by(ZONES, "zone", &Request::new(api, &world, caller, parameters))?;
+                listed_by::<responses::Zone>(ZONES, "zone", &Request::new(api, &world, caller, parameters))?;
             let hosts: BTreeSet<_> =
-                world.hosts.keys().copied().filter(|_| !listed.rows.is_empty()).collect();
+                world.hosts.keys().copied().filter(|_| !listed.rows().is_empty()).collect();
             (listed, hosts)
         };
         let usages = api.monitoring.current(hosts.clone()).await;
         let world = api.cache.world();
-        Ok(listed.extended(|zone| {
+        Ok(listed.answer("zone", |zone| {
             let enabled = world.all_clusters().filter(|(_, cluster)| !cluster.is_disabled).count();
             let usage = describe_group(&world, &zone.allocationstate, &hosts, &usages);
             responses::ZoneMetrics {

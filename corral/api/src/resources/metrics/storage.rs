@@ -6,7 +6,7 @@ use corral_model::{DirectoryUse, HostId, VmId};
 use corral_responses as responses;
 use uuid::Uuid;
 
-use super::{Listed, gb};
+use super::{gb, listed_by};
 use crate::auth::caller::Caller;
 use crate::command::{Command, HandlerFuture};
 use crate::context::api::Api;
@@ -39,12 +39,12 @@ fn pools<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handle
                 served.map(|&id| (id.into(), (HostId::from_bytes(*id.as_bytes()), DirectoryUse::Pool)));
             let homes: BTreeMap<Uuid, _> = local.chain(served).collect();
             let request = Request::new(api, &world, caller, parameters);
-            (Listed::<responses::StoragePool>::by(POOLS, "storagepool", &request)?, homes)
+            (listed_by::<responses::StoragePool>(POOLS, "storagepool", &request)?, homes)
         };
         let hosts =
-            listed.rows.iter().filter_map(|pool| Some(homes.get(&pool.id.parse().ok()?)?.0)).collect();
+            listed.rows().iter().filter_map(|pool| Some(homes.get(&pool.id.parse().ok()?)?.0)).collect();
         let usages = api.monitoring.current(hosts).await;
-        Ok(listed.extended(|pool| {
+        Ok(listed.answer("storagepool", |pool| {
             let home = pool.id.parse().ok().and_then(|id| homes.get(&id));
             let space = home.and_then(|(host, purpose)| usages.get(host)?.reading.file_systems.get(purpose));
             let used = space.map(|space| space.size.saturating_sub(space.available));
@@ -64,15 +64,15 @@ fn pools<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handle
 fn volumes<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
         let list = |request: &Request<'_>| {
-            let listed = Listed::<responses::Volume>::by(VOLUMES, "volume", request)?;
-            let vms = listed.rows.iter().filter_map(|volume| Some(attachment(volume)?.0));
+            let listed = listed_by::<responses::Volume>(VOLUMES, "volume", request)?;
+            let vms = listed.rows().iter().filter_map(|volume| Some(attachment(volume)?.0));
             let homes: BTreeMap<_, _> =
                 vms.filter_map(|vm| Some((vm, measuring_host(request.world, vm)?))).collect();
             Ok((listed, homes))
         };
         let (listed, homes) = api.read(caller, parameters, list).await?;
         let usages = api.monitoring.current(homes.values().copied().collect()).await;
-        Ok(listed.extended(|volume: responses::Volume| {
+        Ok(listed.answer("volume", |volume: responses::Volume| {
             let disk = attachment(&volume).and_then(|(vm, device)| {
                 let vm = usages.get(homes.get(&vm)?)?.reading.vms.as_ref()?.get(&vm)?;
                 vm.disks.values().find(|disk| disk.device == Some(device))

@@ -9,8 +9,8 @@ use super::answer::{PROVIDER, describe_pools, find_pool};
 use crate::command::{Command, PAGE, id, text};
 use crate::context::request::Request;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, described_rows, filtered, keep, search};
 use crate::resources::topology::chosen_area;
 
 pub(crate) const COMMANDS: &[Command] = &[
@@ -71,11 +71,13 @@ fn pools(request: &Request<'_>) -> Result<Answer, ApiError> {
             shows_local && host.is_none_or(|host| host == *id) && area.has_host(world, Some(*id))
         }
     });
-    let mut rows =
-        described_rows(describe_pools(world, &StorageUsage::of(world), &shown.collect::<Vec<_>>()));
-    rows.retain(|row| parameters.allows("status", row.field("state").as_str().unwrap_or_default()));
-    keep(&mut rows, parameters, &["zoneid", "ipaddress", "scope", "path"])?;
-    filtered("storagepool", rows, parameters)
+    let pools = describe_pools(world, &StorageUsage::of(world), &shown.collect::<Vec<_>>());
+    List::for_root_admins(request, pools)
+        .id_field()
+        .field("status", "state")
+        .fields(&["zoneid", "ipaddress", "scope", "path"])
+        .name_and_keyword(&["type"])
+        .answer("storagepool", Clone::clone)
 }
 
 fn destinations(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -83,18 +85,14 @@ fn destinations(request: &Request<'_>) -> Result<Answer, ApiError> {
     let usage = StorageUsage::of(world);
     let suitable = volume_destinations(world, &usage, volume.id);
     let others = locations(world).filter(|location| volume.location() != Some(*location));
-    let mut rows = described_rows(others.filter_map(|to| {
+    let pools = others.filter_map(|to| {
         let suitableformigration = suitable.contains(&to);
         Some(responses::StoragePoolForMigration { pool: find_pool(world, &usage, to)?, suitableformigration })
-    }));
-    search(&mut rows, request.parameters, &["name"])?;
-    Ok(Page::from_parameters(request.parameters)?.of("storagepool", rows))
+    });
+    List::for_root_admins(request, pools).keyword_in(&["name"]).answer("storagepool", Clone::clone)
 }
 
 fn providers(request: &Request<'_>) -> Result<Answer, ApiError> {
-    filtered(
-        "dataStoreProvider",
-        described_rows([responses::StorageProvider { name: PROVIDER.into(), kind: "PRIMARY".into() }]),
-        request.parameters,
-    )
+    let provider = responses::StorageProvider { name: PROVIDER.into(), kind: "PRIMARY".into() };
+    List::for_root_admins(request, [provider]).name_and_keyword(&[]).answer("dataStoreProvider", Clone::clone)
 }

@@ -16,7 +16,6 @@ use crate::context::request::Request;
 use crate::describe::{self, OsType};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{filtered, keep, keep_if};
 use crate::resources::volume;
 
 pub(in crate::resources) const COMMANDS: &[Command] = &[
@@ -135,13 +134,11 @@ pub(super) fn is_bootable(notes: &Notes) -> bool {
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let parameters = request.parameters;
     let filter = parameters.text("isofilter")?.unwrap_or("selfexecutable");
-    let mut rows = super::rows(request, ("isofilter", filter), true)?;
-    // As in CloudStack, `isready=false` filters nothing. Ansible sends it with every request.
-    if parameters.flag("isready", false) {
-        keep_if(&mut rows, parameters, |row| *row.field("isready") == true);
-    }
-    keep(&mut rows, parameters, &["bootable", "ispublic"])?;
-    filtered("iso", rows, parameters)
+    super::images(request, ("isofilter", filter), true)?
+        // As in CloudStack, `isready=false` filters nothing. Ansible sends it with every request.
+        .field_is("isready", parameters.flag("isready", false).then_some("true"))
+        .fields(&["bootable", "ispublic"])
+        .answer("iso", |&(id, iso)| super::describe_listed(request, id, iso))
 }
 
 fn register(request: &Request<'_>) -> Result<Change, ApiError> {

@@ -1,7 +1,9 @@
 //! Clusters, which group hosts.
 
 use corral_model::settings::{CPU_OVERPROVISIONING_FACTOR, Hundredths, MEM_OVERPROVISIONING_FACTOR};
-use corral_model::{Area, Cluster, ClusterId, Pod, Resource as _, Role, Scope, Transaction};
+use corral_model::{
+    Area, Cluster, ClusterId, Pod, Resource as _, Role, Scope, Transaction, World, Zone, ZoneId,
+};
 use corral_responses as responses;
 use uuid::Uuid;
 
@@ -11,8 +13,8 @@ use crate::command::{Command, Fixed, PAGE, Unsupported, flag, id, text};
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{described_rows, filtered, id_filter, keep};
 
 const KIND: &str = "clusters";
 
@@ -88,18 +90,17 @@ pub(crate) const COMMANDS: &[Command] = &[
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let (world, parameters, has_id) = (request.world, request.parameters, id_filter(request.parameters)?);
-    let mut answers = Vec::new();
-    for (id, cluster) in
-        world.all_clusters().filter(|&(id, _)| request.caller.role == Role::Admin && has_id(id.into()))
-    {
-        let area = Area { pod: None, cluster: Some(id) };
-        let capacity = parameters.flag("showcapacities", false).then(|| describe::area_capacity(world, area));
-        answers.push(responses::Cluster { capacity, ..describe_cluster(request, id, &cluster)? });
-    }
-    let mut rows = described_rows(answers);
-    keep(&mut rows, parameters, &["podid", "zoneid", "allocationstate"])?;
-    filtered("cluster", rows, parameters)
+    let (world, shows_capacity) = (request.world, request.parameters.flag("showcapacities", false));
+    let zone = request.zone()?;
+    List::for_root_admins(request, world.all_clusters())
+        .ids(|&(id, _)| id)
+        .fields(&["podid", "zoneid", "allocationstate"])
+        .name_and_keyword(&["hypervisortype"])
+        .answer("cluster", |(id, cluster)| responses::Cluster {
+            capacity: shows_capacity
+                .then(|| describe::area_capacity(world, Area { pod: None, cluster: Some(*id) })),
+            ..describe_in_zone(world, zone, *id, cluster)
+        })
 }
 
 fn add(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -113,7 +114,7 @@ fn add(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, transaction) = create(request, &cluster)?;
     Ok(Change {
         transaction,
-        answer: Answer::list("cluster", 1, &[describe_cluster(request, id, &cluster)?]),
+        answer: Answer::single_row("cluster", &describe_cluster(request, id, &cluster)?),
     })
 }
 
@@ -175,16 +176,24 @@ fn describe_cluster(
     id: ClusterId,
     cluster: &Cluster,
 ) -> Result<responses::Cluster, ApiError> {
-    let (zoneid, zone) = request.zone()?;
+    Ok(describe_in_zone(request.world, request.zone()?, id, cluster))
+}
+
+fn describe_in_zone(
+    world: &World,
+    (zoneid, zone): (ZoneId, &Zone),
+    id: ClusterId,
+    cluster: &Cluster,
+) -> responses::Cluster {
     let ratio = |setting| {
-        let factor = request.world.setting::<Hundredths>(setting, Scope::Cloud);
+        let factor = world.setting::<Hundredths>(setting, Scope::Cloud);
         format!("{:?}", f64::from(factor.0) / 100.0)
     };
-    Ok(responses::Cluster {
+    responses::Cluster {
         id: id.to_string(),
         name: cluster.name.clone(),
         podid: cluster.pod.to_string(),
-        podname: request.world.pod(cluster.pod).map_or_default(|pod| pod.name.clone()),
+        podname: world.pod(cluster.pod).map_or_default(|pod| pod.name.clone()),
         zoneid: zoneid.to_string(),
         zonename: zone.name.clone(),
         allocationstate: allocation_state(cluster.is_disabled).into(),
@@ -195,5 +204,5 @@ fn describe_cluster(
         cpuovercommitratio: ratio(&CPU_OVERPROVISIONING_FACTOR),
         memoryovercommitratio: ratio(&MEM_OVERPROVISIONING_FACTOR),
         capacity: None,
-    })
+    }
 }

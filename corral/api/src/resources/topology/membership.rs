@@ -54,12 +54,11 @@ fn add(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     // The cluster may not be in the cluster state yet.
     let answer = describe::host_with_record(world, &StorageUsage::of(world), id, &host);
-    let rows: Vec<_> =
-        answer.map(|answer| responses::Host { location: Some(location), ..answer }).into_iter().collect();
+    let row = answer.map(|answer| responses::Host { location: Some(location), ..answer });
     // The host comes first, so that a server that sees the cluster's new version also sees the host in it.
     let mut transaction = Transaction::default().set(path::host(zone, id), known, &host);
     transaction.writes.extend(checks.writes);
-    Ok(Change { transaction, answer: Answer::list("host", rows.len(), &rows) })
+    Ok(Change { transaction, answer: row.map_or_default(|row| Answer::single_row("host", &row)) })
 }
 
 /// Returns the host part of a URL such as `http://user@10.0.0.5:22/`.

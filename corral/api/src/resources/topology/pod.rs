@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use corral_model::{Area, Pod, PodId, PublicRange, Resource as _, Role, Transaction};
+use corral_model::{Area, Pod, PodId, PublicRange, Resource as _, Role, Transaction, Zone, ZoneId};
 use corral_responses as responses;
 use uuid::Uuid;
 
@@ -12,8 +12,8 @@ use crate::command::{Command, PAGE, Parameter, Unsupported, flag, id, text};
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{described_rows, filtered, id_filter, keep};
 use crate::parameters::Parameters;
 use crate::parameters::addressing;
 
@@ -54,18 +54,17 @@ pub(crate) const COMMANDS: &[Command] = &[
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let (world, parameters, has_id) = (request.world, request.parameters, id_filter(request.parameters)?);
-    let mut answers = Vec::new();
-    for (id, pod) in
-        world.all_pods().filter(|&(id, _)| request.caller.role == Role::Admin && has_id(id.into()))
-    {
-        let area = Area { pod: Some(id), cluster: None };
-        let capacity = parameters.flag("showcapacities", false).then(|| describe::area_capacity(world, area));
-        answers.push(responses::Pod { capacity, ..describe_pod(request, id, &pod)? });
-    }
-    let mut rows = described_rows(answers);
-    keep(&mut rows, parameters, &["zoneid", "allocationstate"])?;
-    filtered("pod", rows, parameters)
+    let (world, shows_capacity) = (request.world, request.parameters.flag("showcapacities", false));
+    let zone = request.zone()?;
+    List::for_root_admins(request, world.all_pods())
+        .ids(|&(id, _)| id)
+        .fields(&["zoneid", "allocationstate"])
+        .name_and_keyword(&[])
+        .answer("pod", |(id, pod)| responses::Pod {
+            capacity: shows_capacity
+                .then(|| describe::area_capacity(world, Area { pod: Some(*id), cluster: None })),
+            ..describe_in_zone(zone, *id, pod)
+        })
 }
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -139,8 +138,12 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
 }
 
 fn describe_pod(request: &Request<'_>, id: PodId, pod: &Pod) -> Result<responses::Pod, ApiError> {
-    let ((zoneid, zone), range) = (request.zone()?, pod.range.as_ref());
-    Ok(responses::Pod {
+    Ok(describe_in_zone(request.zone()?, id, pod))
+}
+
+fn describe_in_zone((zoneid, zone): (ZoneId, &Zone), id: PodId, pod: &Pod) -> responses::Pod {
+    let range = pod.range.as_ref();
+    responses::Pod {
         id: id.to_string(),
         name: pod.name.clone(),
         zoneid: zoneid.to_string(),
@@ -152,5 +155,5 @@ fn describe_pod(request: &Request<'_>, id: PodId, pod: &Pod) -> Result<responses
         endip: vec![range.map_or_default(|range| range.last.to_string())],
         vlanid: vec![if range.is_some() { "vlan://untagged" } else { "" }.into()],
         capacity: None,
-    })
+    }
 }

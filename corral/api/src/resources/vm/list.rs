@@ -1,22 +1,26 @@
 //! Lists of VMs, and their filters.
 
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
 use corral_model::{
-    Area, BackupOfferingId, GroupId, HostId, Hypervisor, NetworkId, OfferingId, PoolId, Role, TemplateId, Vm,
-    VmId, VmState, World, ZoneId,
+    BackupOfferingId, GroupId, HostId, Hypervisor, NetworkId, Nic, OfferingId, PoolId, Role, TemplateId,
+    Versioned, Vm, VmId, VmState, World, ZoneId,
 };
 use corral_planner::FailoverRoom;
 use corral_planner::controller::obstacle;
 use corral_responses as responses;
+use uuid::Uuid;
 
 use crate::command::{COUNT_ONLY, Command, OWNERS, PAGE, Parameter, flag, id, list, map, text};
 use crate::context::networks::is_attached;
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::{Keyword, List};
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, is_same_text, keep_named};
-use crate::parameters::Parameters;
-use crate::resources::tag::TagFilter;
+use crate::output::fields::is_same_text;
 use crate::resources::topology::area_filter;
 use crate::time::now_ms;
 
@@ -64,142 +68,99 @@ pub(crate) const COMMANDS: &[Command] = &[Command::read("listVirtualMachines", "
     .shares(&[OWNERS, PAGE])
     .returns::<responses::VirtualMachine>()];
 
-/// The filters that select VMs by host, pod, cluster and storage pool.
-struct Location {
-    host: Option<HostId>,
-    pool: Option<PoolId>,
-    area: Area,
+/// The least length of a keyword that is searched in instance names. They contain the VM's ID, in which a short word such as
+/// `db` often occurs by chance.
+const INSTANCE_KEYWORD_MIN: usize = 8;
+
+pub(super) type ListedVm<'a> = (VmId, &'a Versioned<Vm>);
+
+fn list_vms(request: &Request<'_>) -> Result<Answer, ApiError> {
+    matching(request)?.answer("virtualmachine", describer(request))
 }
 
-impl Location {
-    fn new(parameters: &Parameters) -> Result<Self, ApiError> {
-        Ok(Self {
-            host: parameters.id("hostid")?,
-            pool: parameters.id("storageid")?,
-            area: area_filter(parameters)?,
+/// Lists the matching VMs, oldest first, so that pages do not shift when new VMs are created. Failed deployments come last,
+/// because Ansible takes the first VM that has a name.
+pub(super) fn matching<'a>(request: &Request<'a>) -> Result<List<'a, ListedVm<'a>>, ApiError> {
+    let (world, parameters) = (request.world, request.parameters);
+    let ids = parameters.ids::<VmId>("ids", usize::MAX)?.into_iter().chain(parameters.id("id")?);
+    let parsed = |name| parameters.text(name).map(|text| text.map(|text| Uuid::try_parse(text).ok()));
+    let (place, area) = (move |id| world.vms.status(id), area_filter(parameters)?);
+    let failed = LazyCell::new(move || {
+        let failed = world.vms.iter().filter(|(_, vm)| vm.status.as_ref().is_some_and(|it| it.nameless));
+        failed.map(|(&id, _)| id).collect::<BTreeSet<_>>()
+    });
+    Ok(List::owned(request, request.owners()?, world.vms.specs(), |(_, vm)| vm.account)
+        .among(ids, |&(id, _)| id)
+        .name("name", |(_, vm)| vm.name.as_str().into())
+        .flag("haenable", |(_, vm)| vm.restart)
+        .relation("zoneid", move |_, zone: ZoneId| world.zones.contains_key(&zone))
+        .relation("templateid", |(_, vm), template: TemplateId| vm.source() == template)
+        .relation("isoid", |(_, vm), iso: TemplateId| vm.cd.isos().any(|it| it == iso))
+        .relation("serviceofferingid", |(_, vm), offering: OfferingId| vm.offering == offering)
+        .relation("affinitygroupid", |(_, vm), group: GroupId| vm.groups.contains(&group))
+        .relation("groupid", |(_, vm), group: Uuid| describe::vm_group_id(vm) == Some(group))
+        .relation("hostid", move |&(id, _), host: HostId| place(id).is_some_and(|it| it.host == Some(host)))
+        .relation("storageid", move |&(id, _), pool: PoolId| {
+            place(id).is_some_and(|it| it.pool == Some(pool))
         })
-    }
-
-    fn fits(&self, world: &World, id: VmId) -> bool {
-        let place = || world.vms.status(id);
-        self.host.is_none_or(|host| place().is_some_and(|place| place.host == Some(host)))
-            && self.pool.is_none_or(|pool| place().is_some_and(|place| place.pool == Some(pool)))
-            && (self.area.is_whole_zone() || self.area.has_host(world, place().and_then(|place| place.host)))
-    }
-}
-
-/// The parsed filters of `listVirtualMachines`.
-struct Filter<'a> {
-    ids: Vec<VmId>,
-    name: Option<&'a str>,
-    keyword: Option<String>,
-    state: Option<&'a str>,
-    location: Location,
-    zone: Option<ZoneId>,
-    template: Option<TemplateId>,
-    iso: Option<TemplateId>,
-    offering: Option<OfferingId>,
-    backup_offering: Option<BackupOfferingId>,
-    group: Option<GroupId>,
-    key: Option<&'a str>,
-    /// The user who deployed the VM.
-    user: Option<&'a str>,
-    tags: TagFilter,
-    restart: Option<bool>,
-    network: Option<&'a str>,
-    vpc: Option<NetworkId>,
-    security_group: Option<&'a str>,
-    instance_group: Option<uuid::Uuid>,
-}
-
-impl<'a> Filter<'a> {
-    fn new(parameters: &'a Parameters) -> Result<Self, ApiError> {
-        let ids =
-            parameters.list("ids").into_iter().map(|id| id.parse().map_err(|_| ApiError::no_such("ids", id)));
-        let ids = ids.chain(parameters.id("id")?.map(Ok));
-        Ok(Self {
-            restart: parameters.maybe_flag("haenable"),
-            network: parameters.text("networkid")?,
-            vpc: parameters.id("vpcid")?,
-            instance_group: parameters.id("groupid")?,
-            security_group: parameters.text("securitygroupid")?,
-            ids: ids.collect::<Result<_, _>>()?,
-            name: parameters.text("name")?,
-            keyword: parameters.text("keyword")?.map(str::to_lowercase),
-            state: parameters.text("state")?,
-            location: Location::new(parameters)?,
-            zone: parameters.id("zoneid")?,
-            template: parameters.id("templateid")?,
-            iso: parameters.id("isoid")?,
-            offering: parameters.id("serviceofferingid")?,
-            backup_offering: parameters.id("backupofferingid")?,
-            group: parameters.id("affinitygroupid")?,
-            key: parameters.text("keypair")?,
-            user: parameters.text("userid")?,
-            tags: TagFilter::new(parameters)?,
+        .relation("backupofferingid", move |(id, _), offering: BackupOfferingId| {
+            world.backup_assignments.get(id).is_some_and(|it| it.offering == offering)
         })
-    }
-
-    fn fits(&self, world: &World, id: VmId, vm: &Vm) -> bool {
-        // The state takes several look-ups, and most requests do not filter by it.
-        let is = || VmState::of(world, id);
-        let state = |wanted: &str| match wanted {
-            _ if wanted.eq_ignore_ascii_case("Present") => {
-                !matches!(is(), VmState::Destroyed | VmState::Expunging)
+        .relation("vpcid", move |&(id, _), vpc: NetworkId| {
+            world.nics_of(id).any(|nic| world.nets.spec(nic.network).and_then(|it| it.parent()) == Some(vpc))
+        })
+        .filter(parsed("networkid")?, move |&(id, _), network| {
+            network.is_some_and(|network| is_attached(world, id, network.into()))
+        })
+        .filter(parsed("securitygroupid")?, |(_, vm), group| {
+            group.is_some_and(|group| vm.security_groups.contains(&group.into()))
+        })
+        .filter((!area.is_whole_zone()).then_some(area), move |&(id, _), area| {
+            area.has_host(world, place(id).and_then(|it| it.host))
+        })
+        .filter(parameters.text("keypair")?, |(_, vm), key| {
+            vm.seed.keys.iter().any(|it| is_same_text(&it.name, key))
+        })
+        .reference("userid", |(_, vm)| vm.notes.settings.get("userid")?.as_str()?.parse::<Uuid>().ok())
+        .filter(parameters.text("state")?, move |&(id, _), wanted| match VmState::of(world, id) {
+            state if wanted.eq_ignore_ascii_case("Present") => {
+                !matches!(state, VmState::Destroyed | VmState::Expunging)
             }
-            wanted => wanted.eq_ignore_ascii_case(&is().to_string()),
-        };
-        let mentions = |part: &String| {
-            [&vm.name, &vm.display_name].iter().any(|text| text.to_lowercase().contains(part))
-                || part.eq_ignore_ascii_case(&is().to_string())
-        };
-        (self.ids.is_empty() || self.ids.contains(&id))
-            && self.restart.is_none_or(|restart| restart == vm.restart)
-            && self
-                .network
-                .is_none_or(|network| network.parse().is_ok_and(|network| is_attached(world, id, network)))
-            && self.vpc.is_none_or(|vpc| {
-                world
-                    .nics_of(id)
-                    .any(|nic| world.nets.spec(nic.network).and_then(|it| it.parent()) == Some(vpc))
-            })
-            && self
-                .security_group
-                .is_none_or(|group| group.parse().is_ok_and(|group| vm.security_groups.contains(&group)))
-            && self.instance_group.is_none_or(|group| describe::vm_group_id(vm) == Some(group))
-            && self.name.is_none_or(|name| is_same_text(name, &vm.name))
-            && self.keyword.as_ref().is_none_or(mentions)
-            && self.state.is_none_or(state)
-            && self.location.fits(world, id)
-            && self.zone.is_none_or(|zone| world.zones.contains_key(&zone))
-            && self.template.is_none_or(|template| template == vm.source())
-            && self.iso.is_none_or(|iso| vm.cd.isos().any(|it| it == iso))
-            && self.offering.is_none_or(|offering| offering == vm.offering)
-            && self.backup_offering.is_none_or(|offering| {
-                world.backup_assignments.get(&id).is_some_and(|it| it.offering == offering)
-            })
-            && self.group.is_none_or(|group| vm.groups.contains(&group))
-            && self.key.is_none_or(|key| vm.seed.keys.iter().any(|known| is_same_text(&known.name, key)))
-            && self.user.is_none_or(|user| {
-                vm.notes
-                    .settings
-                    .get("userid")
-                    .and_then(|known| known.as_str())
-                    .is_some_and(|known| known.eq_ignore_ascii_case(user))
-            })
-            && self.tags.matches(&vm.notes)
-    }
+            state => wanted.eq_ignore_ascii_case(&state.to_string()),
+        })
+        .tags(|(_, vm)| Some(&vm.notes))
+        .keyword(searcher(world, request.caller.role))
+        .sorted_by(move |&(id, vm)| (failed.contains(&id), vm.created_ms, id)))
 }
 
-/// Returns the matching VMs, oldest first, so that pages do not shift when new VMs are created.
-fn matching<'a>(request: &Request<'a>, filter: &Filter<'_>) -> Result<Vec<(VmId, &'a Vm)>, ApiError> {
-    let (world, owners) = (request.world, request.owners()?);
-    let vms = world.vms.iter().filter_map(|(&id, entry)| Some((id, &entry.spec.as_ref()?.record)));
-    let vms = vms.filter(|(id, vm)| owners.include(vm.account) && filter.fits(world, *id, vm));
-    let mut vms: Vec<_> = vms.collect();
-    keep_named(&mut vms, filter.name, |(_, vm)| vm.name.as_str().into());
-    vms.sort_by_cached_key(|(id, vm)| (vm.created_ms, *id));
-    Ok(vms)
+/// Returns the test of `keyword`. As in CloudStack, it searches names, the state and addresses.
+fn searcher<'a>(world: &'a World, role: Role) -> impl Fn(&ListedVm<'a>, &Keyword) -> bool + 'a {
+    let static_nat = LazyCell::new(move || {
+        let addresses = world.public_addresses.specs();
+        let pairs = addresses
+            .filter_map(|(id, it)| Some((it.static_nat?, world.public_addresses.status(id)?.address)));
+        pairs.collect::<BTreeSet<_>>()
+    });
+    move |&(id, vm), keyword| {
+        let text = keyword.as_str();
+        // Formatting the addresses of all VMs takes long, and most keywords cannot be a part of one.
+        let in_ipv4 = || {
+            let public = static_nat.range((id, Ipv4Addr::UNSPECIFIED)..=(id, Ipv4Addr::BROADCAST));
+            let own = world.nics_of(id).filter_map(|nic| world.address_of(nic));
+            own.chain(public.map(|it| it.1)).any(|address| address.to_string().contains(text))
+        };
+        let in_ipv6 = || {
+            let address = |nic: Nic| Some(world.nets.spec(nic.network)?.ipv6?.guest(nic.lease));
+            world.nics_of(id).filter_map(address).any(|address| address.to_string().contains(text))
+        };
+        let in_instance_name = || describe::instance_name(id).contains(text);
+        keyword.is_in(&[&vm.name, &vm.display_name])
+            || text.bytes().all(|it| it.is_ascii_alphabetic())
+                && keyword.is(&VmState::of(world, id).to_string())
+            || text.bytes().all(|it| it.is_ascii_digit() || it == b'.') && in_ipv4()
+            || text.bytes().all(|it| it.is_ascii_hexdigit() || it == b':') && in_ipv6()
+            || role == Role::Admin && text.len() >= INSTANCE_KEYWORD_MIN && in_instance_name()
+    }
 }
 
 /// Returns whether the VM's host is simulated, or all hosts are if the VM has never run.
@@ -210,23 +171,15 @@ fn is_simulated(world: &World, id: VmId) -> bool {
     hypervisors.peek().is_some() && hypervisors.all(|it| it == Hypervisor::Pretended)
 }
 
-fn list_vms(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let (count, vms) = page(request)?;
-    Ok(Answer::list("virtualmachine", count, &vms.iter().map(|(_, vm)| vm).collect::<Vec<_>>()))
-}
-
-/// Returns the total number of matching VMs, and the VMs on the requested page.
-pub(super) fn page(
-    request: &Request<'_>,
-) -> Result<(usize, Vec<(VmId, responses::VirtualMachine)>), ApiError> {
+/// Returns the function that converts a listed VM to its response.
+pub(super) fn describer<'a>(request: &'a Request<'a>) -> impl Fn(&ListedVm<'a>) -> responses::VirtualMachine {
     let (world, caller, parameters) = (request.world, request.caller, request.parameters);
-    let (page, with_data) = (Page::from_parameters(parameters)?, parameters.flag("userdata", false));
-    let found = matching(request, &Filter::new(parameters)?)?;
+    let with_data = parameters.flag("userdata", false);
     // Explaining why a VM's job is blocked reveals host names and requires checking every host, so it is done
     // only when an administrator requests a single VM.
     let explains = caller.role == Role::Admin && parameters.has("id");
     let room = FailoverRoom::default();
-    let describe = |(id, vm)| {
+    move |&(id, vm)| {
         let mut answer = describe::listed_vm(world, &room, caller, id, vm);
         if explains && let Some(obstacle) = obstacle(world, id, now_ms()) {
             match &mut answer.details {
@@ -244,7 +197,6 @@ pub(super) fn page(
         if with_data {
             answer.userdata = describe::user_data(request, vm);
         }
-        (id, answer)
-    };
-    Ok((found.len(), page.select(found).map(describe).collect()))
+        answer
+    }
 }

@@ -14,7 +14,6 @@ use crate::auth::caller::Caller;
 use crate::command::{Command, HandlerFuture, OWNERS, PAGE};
 use crate::context::api::Api;
 use crate::context::request::Request;
-use crate::output::answer::Answer;
 use crate::parameters::Parameters;
 
 pub(crate) const COMMANDS: &[Command] =
@@ -30,23 +29,24 @@ const HOST_TIMEOUT: Duration = Duration::from_secs(3);
 fn metrics<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
         let list = |request: &Request<'_>| {
-            let (count, vms) = list::page(request)?;
-            let homes = vms.iter().filter_map(|&(id, _)| Some((id, measuring_host(request.world, id)?)));
+            let describe = list::describer(request);
+            let vms = list::matching(request)?.page(|vm| (vm.0, describe(vm)))?;
+            let homes =
+                vms.rows().iter().filter_map(|&(id, _)| Some((id, measuring_host(request.world, id)?)));
             let homes: BTreeMap<_, _> = homes.collect();
-            Ok((count, vms, request.zone()?.0, homes))
+            Ok((vms, request.zone()?.0, homes))
         };
-        let (count, vms, zone, homes) = api.read(caller, parameters, list).await?;
+        let (vms, zone, homes) = api.read(caller, parameters, list).await?;
         let current = api.monitoring.current(homes.values().copied().collect()).await;
         // A firewall may block the metrics port of a host.
         let mut silent = homes.clone();
         silent.retain(|_, host| !current.contains_key(host) && is_real(&api.cache.world(), *host));
         let queried = query_usage(api, zone, &silent).await;
-        let rows = vms.into_iter().map(|(id, vm)| {
+        Ok(vms.answer("virtualmachine", |(id, vm)| {
             let current = homes.get(&id).and_then(|host| current.get(host));
             let usage = current.and_then(|current| current.totals(id)).or_else(|| queried.get(&id).copied());
             describe_metrics(id, vm, usage.as_ref(), current)
-        });
-        Ok(Answer::list("virtualmachine", count, &rows.collect::<Vec<_>>()))
+        }))
     })
 }
 

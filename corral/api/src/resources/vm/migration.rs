@@ -19,8 +19,8 @@ use crate::context::request::Request;
 use crate::context::volumes::{VolumeView, has_unfinished_job};
 use crate::describe;
 use crate::error::ApiError;
+use crate::list::List;
 use crate::output::answer::Answer;
-use crate::output::rows::{Row, described_rows, filtered};
 use crate::resources::volume;
 use crate::time::now_ms;
 
@@ -138,12 +138,15 @@ fn move_stopped(request: &Request<'_>, host: Option<HostId>) -> Result<Change, A
 }
 
 fn hosts(request: &Request<'_>) -> Result<Answer, ApiError> {
-    filtered("host", other_hosts(request)?, request.parameters)
+    List::for_root_admins(request, other_hosts(request)?)
+        .id_field()
+        .name_and_keyword(&["type"])
+        .answer("host", Clone::clone)
 }
 
 /// Lists the candidate hosts for migrating the VM given by `virtualmachineid`. Includes every host except the
 /// VM's current one, each marked as suitable or not.
-pub(crate) fn other_hosts<'a>(request: &'a Request<'_>) -> Result<Vec<Row<'a>>, ApiError> {
+pub(crate) fn other_hosts(request: &Request<'_>) -> Result<Vec<responses::HostForMigration>, ApiError> {
     let (world, (vm, _)) = (request.world, request.vm("virtualmachineid")?);
     let state = VmState::of(world, vm);
     let place = world.vms.status(vm).filter(|_| state == VmState::Running);
@@ -164,5 +167,5 @@ pub(crate) fn other_hosts<'a>(request: &'a Request<'_>) -> Result<Vec<Row<'a>>, 
         };
         Some(responses::HostForMigration { host })
     });
-    Ok(described_rows(rows))
+    Ok(rows.collect())
 }
