@@ -43,11 +43,8 @@ impl Caller {
     pub(crate) fn may_administer(&self, world: &World, owner: AccountId) -> bool {
         self.role == Role::Admin
             || owner == self.account
-            || world.accounts.get(&owner).is_some_and(|owner| {
-                // A root administrator's VMs, images and jobs have powers over the whole cloud, whichever domain the
-                // account is in.
-                self.may_manage(world, if owner.role == Role::Admin { DomainId::ROOT } else { owner.domain })
-            })
+            // A root administrator's VMs, images and jobs have powers over the whole cloud.
+            || world.accounts.get(&owner).is_some_and(|it| it.role != Role::Admin && self.may_manage(world, it.domain))
             || self.project_role(world, owner) == Some(ProjectRole::Admin)
     }
 

@@ -3,6 +3,7 @@
 //! The test misspells, empties, repeats and drops each parameter of each changing command, and compares the planned
 //! transaction with that of the correct request. `requests.txt` has the correct requests, and explains its format.
 
+mod access;
 mod effect;
 mod empty;
 mod limits;

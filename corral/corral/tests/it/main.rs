@@ -2,6 +2,7 @@
 //! clients.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod access;
 mod accounts;
 mod alerts;
 mod backup_api;
@@ -35,6 +36,7 @@ mod interruptions;
 mod ipv6;
 mod isos;
 mod kept_behaviour;
+mod keywords;
 mod lan;
 mod local_capacity;
 mod migration;
