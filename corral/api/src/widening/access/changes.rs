@@ -21,7 +21,7 @@ const FOR_DOMAINS: [&str; 5] =
     ["createDomain", "createProject", "deleteDomain", "updateDomain", "updateResourceLimit"];
 
 /// Returns the script's requests, and more of them for each parameter that can name a resource.
-fn requests(script: &Script, command: &Command) -> Vec<(Cloud, Pairs)> {
+fn requests(script: &Script, command: &'static Command) -> Vec<(Cloud, Pairs)> {
     let mut all = script.requests.get(command.name).cloned().unwrap_or_default();
     let written = all.len();
     if written > 0 && command.role < Role::Admin {
@@ -81,7 +81,7 @@ fn is_about_project_or_domain(cloud: &Cloud, pairs: &Pairs) -> bool {
 fn fault(
     cloud: &Cloud,
     (visitor, owner): (Visitor, Owner),
-    command: &Command,
+    command: &'static Command,
     pairs: &Pairs,
 ) -> Option<String> {
     let (caller, is_entitled) = (visitor.caller(), visitor.may_reach(owner));

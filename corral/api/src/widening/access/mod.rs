@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use super::{Cloud, Pairs};
 use crate::auth::caller::Caller;
-use crate::command::{Action, Command, check};
+use crate::command::{Action, Command, parse};
 use crate::context::request::Request;
 use crate::dispatch::all_commands;
 use crate::error::ApiError;
@@ -150,15 +150,16 @@ fn moved_home(pairs: &Pairs) -> Pairs {
 fn run(
     cloud: &Cloud,
     caller: Caller,
-    command: &Command,
+    command: &'static Command,
     pairs: &Pairs,
 ) -> Result<(Transaction, Answer), ApiError> {
     if !command.is_open_to(caller) {
         return Err(ApiError::unknown_command(command.name));
     }
-    let (world, parameters, sealer) =
-        (&cloud.world, &Parameters::new(pairs), &corral_store::Sealer::new("key"));
-    check(command, parameters, world, caller)?;
+    let (world, sealer) = (&cloud.world, &corral_store::Sealer::new("key"));
+    let Some(parameters) = &parse(command, &Parameters::new(pairs), world, caller)? else {
+        return Ok(Default::default());
+    };
     let request =
         Request { host: None, is_stale: false, sealer, world, caller, parameters, label: command.label() };
     match command.action {

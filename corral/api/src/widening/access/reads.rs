@@ -73,7 +73,7 @@ fn emptied(full: &Cloud, has_projects: bool) -> Cloud {
 }
 
 /// Returns the number of rows or objects that a caller gets. A refusal has none.
-fn shown(cloud: &Cloud, caller: Caller, command: &Command, pairs: &Pairs) -> u64 {
+fn shown(cloud: &Cloud, caller: Caller, command: &'static Command, pairs: &Pairs) -> u64 {
     let count = |answer: Answer| answer.field("count").as_u64().unwrap_or(answer.fields().len() as u64);
     run(cloud, caller, command, pairs).map_or(0, |(_, answer)| count(answer))
 }
