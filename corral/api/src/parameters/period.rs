@@ -10,7 +10,9 @@ use crate::time::parse_timestamp;
 /// whole day, and a time without seconds the whole minute. A time without an offset is in UTC.
 pub(crate) fn period(parameters: &Parameters) -> Result<RangeInclusive<i64>, ApiError> {
     let bound = |name, [time_of_day, seconds]: [&str; 2], open| {
-        let Some(text) = parameters.text(name)?.map(str::trim) else { return Ok(open) };
+        let Some(text) = parameters.if_declared(name, Parameters::text)?.map(str::trim) else {
+            return Ok(open);
+        };
         let joined = text.replace(' ', "T");
         let forms = [
             text.to_owned(),
