@@ -7,7 +7,7 @@ use corral_model::{
     Resource as _, Rule, RuleAction, TargetState, Transaction, VmId, World, path,
 };
 
-use super::planner::{NetworkPlanner, StoredNetwork, has_nics};
+use super::planner::{NetworkPlanner, Request, StoredNetwork, has_nics};
 use super::vpc::{has_lost_tier, is_detached};
 
 impl NetworkPlanner<'_, '_> {
@@ -200,6 +200,7 @@ impl NetworkPlanner<'_, '_> {
                     static_nat_address: None,
                     ..request.spec.record.clone()
                 };
+                let proof = self.close_ports(network, request, proof);
                 self.round.push(proof.set(
                     PublicAddress::path(self.round.zone, request.id),
                     request.spec,
@@ -207,6 +208,32 @@ impl NetworkPlanner<'_, '_> {
                 ));
             }
         }
+    }
+
+    /// Extends `transaction` to delete the firewall rules of an address that loses its static NAT, so that its next VM does
+    /// not inherit open ports. The caller must rewrite the address, because each new rule changes its record.
+    fn close_ports(
+        &self,
+        network: &StoredNetwork<'_>,
+        request: &Request<'_>,
+        mut transaction: Transaction,
+    ) -> Transaction {
+        if request.spec.static_nat.is_none() {
+            return transaction;
+        }
+        let (rules, path) =
+            (&network.entry.rules, |rule| NetworkSpec::rule_path(self.round.zone, network.id, rule));
+        for &uncached in request.spec.rules.iter().filter(|rule| !rules.contains_key(rule)) {
+            transaction = transaction.check_absent(path(uncached));
+        }
+        for (&id, rule) in rules {
+            // `prune_rules` deletes a rule that was opened for another one.
+            if matches!(&rule.action, RuleAction::Firewall(it) if it.address == request.id && it.opened_by.is_none())
+            {
+                transaction = transaction.delete(path(id));
+            }
+        }
+        transaction
     }
 }
 

@@ -8,6 +8,7 @@ mod limits;
 mod restored;
 mod scenarios;
 mod sizes;
+mod static_nat;
 mod strict;
 mod user;
 mod vpcs;
