@@ -38,6 +38,7 @@ const fn deletes_root(command: VmCommand) -> bool {
         | VmCommand::Start { .. }
         | VmCommand::Stop { .. }
         | VmCommand::Reboot { .. }
+        | VmCommand::Restart
         | VmCommand::Migrate { .. }
         | VmCommand::MigrateWithVolumes { .. }
         | VmCommand::Recover
