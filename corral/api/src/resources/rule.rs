@@ -413,10 +413,12 @@ impl<'a, T> Found<'a, T> {
         kind: Kind<T>,
     ) -> Result<List<'a, Self>, ApiError> {
         let owners = request.owners_by(&["id", "networkid", address])?;
+        // IPv6 rules have no address.
+        let address = request.parameters.if_declared(address, Parameters::id)?;
         Ok(List::owned(request, owners, Self::all(request.world, kind), |found| found.rule.account)
             .ids(|found| found.id)
             .relation("networkid", |found, network: NetworkId| found.inner() == network)
-            .relation(address, |found, address| address_of(&found.rule.action) == Some(address))
+            .filter(address, |found, &address| address_of(&found.rule.action) == Some(address))
             .tags(|found| Some(&found.rule.notes))
             .sorted_by(|found| (found.rule.created_ms, found.id)))
     }
