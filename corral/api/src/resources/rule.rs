@@ -18,8 +18,8 @@ use crate::change::operation::pending_resources;
 use crate::context::networks::{NetworkView, address_in, is_held};
 use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::parameters::{Parameters};
-use crate::list::{List};
+use crate::list::List;
+use crate::parameters::Parameters;
 use crate::parameters::addressing::{self, describe_traffic, ports_overlap};
 use crate::time::now_ms;
 

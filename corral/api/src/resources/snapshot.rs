@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use uuid::Uuid;
 
 use super::restart::{self, RESTART};
-use super::tag::{initial_notes};
+use super::tag::initial_notes;
 use super::volume;
 use crate::auth::caller::Caller;
 use crate::change::Change;

@@ -1,7 +1,7 @@
 //! The voters of the embedded ensemble: replacing lost ones, growing a cloud, and recovering from a lost majority.
 
-mod credentials;
 pub(crate) mod backups;
+mod credentials;
 mod no_quorum;
 
 use std::collections::BTreeSet;

@@ -46,9 +46,12 @@ pub(super) fn history(request: &Request<'_>) -> Result<Answer, ApiError> {
     let histories = world.setting_history.values().filter(|it| only.is_none_or(|only| only == it.scope));
     let changes =
         histories.flat_map(|history| history.changes.iter().rev().map(|change| (history.scope, change)));
-    List::for_root_admins(request, changes.filter(|(_, change)| !expiry.has_passed(change.at_ms, SettingHistory::KEPT_MS)))
-        .text("name", |&(_, change)| &change.name)
-        .keyword(|(_, change), keyword| keyword.is_in(&[&change.name]))
-        .sorted_by(|(_, change)| Reverse(change.at_ms))
-        .answer("configurationchange", |&(scope, change)| describe_change(world, scope, change))
+    List::for_root_admins(
+        request,
+        changes.filter(|(_, change)| !expiry.has_passed(change.at_ms, SettingHistory::KEPT_MS)),
+    )
+    .text("name", |&(_, change)| &change.name)
+    .keyword(|(_, change), keyword| keyword.is_in(&[&change.name]))
+    .sorted_by(|(_, change)| Reverse(change.at_ms))
+    .answer("configurationchange", |&(scope, change)| describe_change(world, scope, change))
 }

@@ -391,7 +391,7 @@ fn recovery_makes_no_host_offer_its_memory() {
 
 fn restore_after_random_changes(seed: u64) {
     let mut cloud = Cloud::remembering(seed, 3);
-    if seed % 2 == 0 {
+    if seed.is_multiple_of(2) {
         cloud.add_uplink(3);
     }
     for step in 0..50 {
