@@ -30,7 +30,11 @@ function imageActions(image) {
       title: `Make ${name} ${ispublic ? "private" : "public"}`, done: `${name} is ${ispublic ? "private" : "public"}`,
       text: ispublic ? "Only its owner can create VMs from the image." : "Every account can create VMs from the image, and so read all data in it.",
     }),
-    deletion("deleteTemplate", image, "No new VMs can be created from the image. Existing VMs keep their disks."),
+    withForm({
+      label: "Delete", icon: "trash", danger: true, command: "deleteTemplate", parameters: { id }, title: `Delete ${name}`, done: `Deleted ${name}`,
+      text: "No new VMs can be created from the image. Existing VMs keep their disks, but cannot be reinstalled from it.",
+      fields: [{ name: "forced", label: "Delete even if VMs were created from it", type: "checkbox" }],
+    }),
   ];
 }
 

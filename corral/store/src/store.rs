@@ -60,6 +60,14 @@ impl Error {
         matches!(self, Self::Client(error) if error.is_no_auth())
     }
 
+    /// Returns the path of the znode whose precondition has failed.
+    pub fn changed_path(&self) -> Option<&str> {
+        match self {
+            Self::Changed(zabra_client::Error::Multi(failure)) => Some(&failure.path),
+            _ => None,
+        }
+    }
+
     /// Whether the connection or the session was lost, as during a leader election, so that a retry may succeed.
     pub fn is_interruption(&self) -> bool {
         match self {

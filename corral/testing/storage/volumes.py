@@ -98,7 +98,7 @@ def snapshots(rig: Rig, kind: str) -> None:
     rig.expect(rig.disk("copy"), GIB, {0: 2, MIB: 0, 2 * MIB: 4})
     clone = rig.deploy("clone", kind, rig.h2, "configured")
     with clone.unharmed():
-        rig.corral("image", "rm", "configured")
+        rig.corral("image", "rm", "configured", "--force")
     assert clone.check()[:-1] == journal
 
 

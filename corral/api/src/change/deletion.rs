@@ -34,7 +34,6 @@ pub(super) fn admit(world: &World, written: &World) -> Result<Transaction, ApiEr
         if pending.filter_map(|job| job.decode::<DomainCommand>()).any(|(id, _)| is_within(world, home, id)) {
             return Err(ApiError::denied("the domain is being deleted, so nothing can be created in it"));
         }
-        checks = checks.check_exists(path::domain(home));
     }
     Ok(checks)
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod audit;
 mod deletion;
+mod integrity;
 pub(crate) mod limits;
 pub(crate) mod operation;
 pub(crate) mod project;
@@ -12,11 +13,13 @@ use std::time::{Duration, Instant};
 
 use corral_model::{AccountId, DomainId, JobId, LogEntry, Receipt, Transaction, World, Write, path};
 use corral_planner::protection;
+use corral_planner::integrity::{Admission, has_passed};
 use corral_planner::quota::{self, Refusal};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 use uuid::Uuid;
 
+use crate::context::acting::Acting;
 use crate::context::api::Api;
 use crate::context::request::Request;
 use crate::error::ApiError;
@@ -43,6 +46,9 @@ const QUOTA_WAIT: Duration = Duration::from_secs(40);
 /// Maximum number of attempts for a change under a quota, which conflicts with every other such change.
 const QUOTA_ATTEMPTS: u32 = 100;
 
+/// Maximum number of further attempts for a change that has lost a turn to another change, or had to close one.
+const TURN_ATTEMPTS: u32 = 100;
+
 /// The size in bytes above which a transaction, and not a busy machine, explains a slow planning.
 const LARGE_TRANSACTION: usize = 128 << 10;
 
@@ -58,13 +64,15 @@ pub(crate) struct Change {
 }
 
 /// A change with its events.
-enum Planned {
+pub(crate) enum Planned {
     /// No quota applies to the change.
     Free(Change),
     /// The change has been admitted under a quota.
     Limited(Change),
     /// A quota applies, but the state cache lacks an earlier change under it.
     Stale,
+    /// This transaction must close turns that the change needs for itself, before the change is planned again.
+    CloseTurns(Transaction),
 }
 
 /// Returns the size of a transaction's paths and data, in bytes.
@@ -117,6 +125,40 @@ impl Change {
     }
 }
 
+/// Adds the events of a command to its change, and checks the change against unique keys, references, quotas
+/// and suspended projects.
+pub(crate) fn complete(acting: &Acting, session: Option<&str>, world: &World, change: Change) -> Result<Planned, ApiError> {
+    // This guards against a command that is wrongly declared to only read.
+    if acting.caller.is_read_only {
+        return Err(ApiError::denied("your account is read-only"));
+    }
+    acting.has_planned.store(true, Ordering::Relaxed);
+    let (Change { transaction, answer }, now_ms) = (change, now_ms());
+    let written = quota::written_by(&transaction);
+    // A job that is rewritten has been admitted before.
+    let mut new_jobs = written.jobs.specs().filter(|(id, _)| !world.jobs.contains_key(id));
+    new_jobs.try_for_each(|(_, job)| protection::check_job(world, job)).map_err(ApiError::parameter)?;
+    let (targets, turns) = match integrity::admit(world, &written, &transaction)? {
+        Admission::Ready { checks, turns } => (checks, turns),
+        Admission::CloseTurns(closing) => return Ok(Planned::CloseTurns(closing)),
+    };
+    limits::admit(world, &written, acting.caller)?;
+    quota::admit_growth(world, &written, &transaction).map_err(ApiError::over_quota)?;
+    let checks = deletion::admit(world, &written)?;
+    let claims = match quota::admit(world, &written, now_ms) {
+        Ok(claims) => project::admit(world, &written, claims)?.writes,
+        Err(Refusal::Exceeded(text)) => return Err(ApiError::over_quota(text)),
+        Err(Refusal::Stale) => return Ok(Planned::Stale),
+    };
+    let events = audit::events(acting, (world, &written), (&transaction, &answer), now_ms);
+    let mut transaction = audit::with_events(world, transaction, events);
+    revocation::add(world, &written, &mut transaction, session);
+    let planned = if claims.is_empty() { Planned::Free } else { Planned::Limited };
+    transaction.writes.splice(..0, checks.writes.into_iter().chain(targets.writes));
+    transaction.writes.extend(claims.into_iter().chain(turns.writes));
+    Ok(planned(Change { transaction, answer }))
+}
+
 impl Api {
     /// Acquires the lock that makes this server run commands marked as serialized one at a time.
     pub(crate) async fn wait_for_turn(&self) -> Result<MutexGuard<'_, ()>, ApiError> {
@@ -167,34 +209,12 @@ impl Api {
             .map_or(Ok(()), |failure| Err((&failure).into()))
     }
 
-    /// Adds the events of the running command to its change, and checks the change against quotas and suspended projects.
+    /// Completes a change of the running command. Other changes, such as logins, need no admission.
     fn complete(&self, world: &World, change: Change) -> Result<Planned, ApiError> {
-        let Some(acting) = &self.acting else { return Ok(Planned::Free(change)) };
-        // This guards against a command that is wrongly declared to only read.
-        if acting.caller.is_read_only {
-            return Err(ApiError::denied("your account is read-only"));
+        match &self.acting {
+            Some(acting) => complete(acting, self.session.as_deref(), world, change),
+            None => Ok(Planned::Free(change)),
         }
-        acting.has_planned.store(true, Ordering::Relaxed);
-        let (Change { transaction, answer }, now_ms) = (change, now_ms());
-        let written = quota::written_by(&transaction);
-        // A job that is rewritten has been admitted before.
-        let mut new_jobs = written.jobs.specs().filter(|(id, _)| !world.jobs.contains_key(id));
-        new_jobs.try_for_each(|(_, job)| protection::check_job(world, job)).map_err(ApiError::parameter)?;
-        limits::admit(world, &written, acting.caller)?;
-        quota::admit_growth(world, &written, &transaction).map_err(ApiError::over_quota)?;
-        let checks = deletion::admit(world, &written)?;
-        let claims = match quota::admit(world, &written, now_ms) {
-            Ok(claims) => project::admit(world, &written, claims)?.writes,
-            Err(Refusal::Exceeded(text)) => return Err(ApiError::over_quota(text)),
-            Err(Refusal::Stale) => return Ok(Planned::Stale),
-        };
-        let events = audit::events(acting, (world, &written), (&transaction, &answer), now_ms);
-        let mut transaction = audit::with_events(world, transaction, events);
-        revocation::add(world, &written, &mut transaction, self.session.as_deref());
-        let planned = if claims.is_empty() { Planned::Free } else { Planned::Limited };
-        transaction.writes.splice(..0, checks.writes);
-        transaction.writes.extend(claims);
-        Ok(planned(Change { transaction, answer }))
     }
 
     /// Writes an event that belongs to no change of the cluster state. A failure is only logged.
@@ -211,15 +231,46 @@ impl Api {
         }
     }
 
+    /// Commits a transaction that closes turns, and waits for the cache. It changes nothing that a user sees, so it does
+    /// not matter whether it was committed: the next attempt finds the turns closed, or tries again.
+    async fn close_turns(&self, closing: &Transaction) -> Result<(), ApiError> {
+        match timeout(WRITE_TIMEOUT, self.store.commit(closing)).await {
+            Ok(Ok(())) => {
+                for replaced in closing.writes.iter().filter(|write| matches!(write, Write::Delete { .. })) {
+                    self.await_next_marker(replaced.path()).await;
+                }
+            }
+            Ok(Err(error @ corral_store::Error::Changed(_))) => {
+                self.await_next_marker(error.changed_path().unwrap_or_default()).await;
+            }
+            Ok(Err(error)) if error.is_interruption() => {}
+            Ok(Err(error)) => return Err(error.into()),
+            Err(_) => {
+                return Err(ApiError::internal(format_args!("nothing was changed: {ENSEMBLE_UNREACHABLE}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether `path` is the marker of a turn, and in that case waits briefly for the cache to hold a later one.
+    async fn await_next_marker(&self, path: &str) -> bool {
+        let is_marker = has_passed(&self.cache.world(), path).is_some();
+        if is_marker {
+            let _ =
+                timeout(CONFLICT_WAIT, self.cache.until(|world| has_passed(world, path) == Some(true))).await;
+        }
+        is_marker
+    }
+
     /// Builds a transaction by calling `plan` on the cached cluster state, commits it, and retries on
     /// conflict. Waits for the write to reach the state cache, so that later commands to this server see it.
     pub(crate) async fn change(
         &self,
         mut plan: impl FnMut(&World) -> Result<Change, ApiError>,
     ) -> Result<Answer, ApiError> {
-        let (mut cache, mut quota_turn) = (self.cache.clone(), None);
+        let (mut cache, mut quota_turn, mut for_turns) = (self.cache.clone(), None, 0);
         for attempt in 0.. {
-            if attempt == if quota_turn.is_some() { QUOTA_ATTEMPTS } else { ATTEMPTS } {
+            if attempt == for_turns + if quota_turn.is_some() { QUOTA_ATTEMPTS } else { ATTEMPTS } {
                 break;
             }
             if timeout(WRITE_TIMEOUT, cache.wait_until_connected()).await.is_err() {
@@ -243,6 +294,11 @@ impl Api {
             };
             let Change { transaction, answer } = match planned {
                 Planned::Free(change) => change,
+                Planned::CloseTurns(closing) => {
+                    self.close_turns(&closing).await?;
+                    for_turns = TURN_ATTEMPTS.min(for_turns + 1);
+                    continue;
+                }
                 // Without the lock, parallel requests to this server would keep conflicting.
                 _ if quota_turn.is_none() => {
                     quota_turn = Some(self.acquire(self.quota_lock(), QUOTA_WAIT).await?);
@@ -257,9 +313,13 @@ impl Api {
             self.share.charge_write(transaction_size(&transaction));
             let is_written = match timeout(WRITE_TIMEOUT, self.store.commit_request(&transaction)).await {
                 Ok(Ok(())) => true,
-                Ok(Err(corral_store::Error::Changed(_))) => {
+                Ok(Err(error @ corral_store::Error::Changed(_))) => {
                     // Wait for the conflicting write to reach the cache, unless it already has.
-                    let _ = timeout(CONFLICT_WAIT, cache.changed()).await;
+                    if self.await_next_marker(error.changed_path().unwrap_or_default()).await {
+                        for_turns = TURN_ATTEMPTS.min(for_turns + 1);
+                    } else {
+                        let _ = timeout(CONFLICT_WAIT, cache.changed()).await;
+                    }
                     continue;
                 }
                 // The outcome is unknown. The cache will show whether the write was committed.

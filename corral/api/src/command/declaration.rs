@@ -162,7 +162,8 @@ impl Command {
 
     /// Marks the command as serialized: each server runs only one such command at a time. Use this for
     /// commands that often change the same record, such as the rules of one public IP address. Otherwise
-    /// parallel requests would keep conflicting until they run out of retries.
+    /// parallel requests would keep conflicting until they run out of retries. It keeps nothing unique:
+    /// for that, declare a key in [`corral_planner::integrity`].
     pub(crate) const fn serialized(mut self) -> Self {
         self.is_serialized = true;
         self

@@ -1,15 +1,21 @@
 //! The rules for the MAC addresses that imported VMs keep, or that are chosen in a LAN network.
 
 use corral_model::{Lease, NetworkId, NicRequest, Vm, World};
+use corral_planner::integrity::holds_macs;
 
 use super::networks::NetworkView;
 use super::request::Request;
 use crate::error::ApiError;
 
+/// Iterates over the VMs that hold their MAC addresses.
+fn holders(world: &World) -> impl Iterator<Item = &Vm> {
+    world.vms.values().filter(|it| holds_macs(it.status.as_deref())).filter_map(|it| it.spec.as_deref())
+}
+
 /// Iterates over the NICs with kept MAC addresses in a network, with their VMs.
 fn in_network(world: &World, network: NetworkId) -> impl Iterator<Item = (&Vm, &NicRequest)> {
-    world.vms.specs().filter_map(move |(_, vm)| {
-        Some((&vm.record, vm.nics.iter().find(|nic| nic.network == network && nic.mac.is_some())?))
+    holders(world).filter_map(move |vm| {
+        Some((vm, vm.nics.iter().find(|nic| nic.network == network && nic.mac.is_some())?))
     })
 }
 
@@ -25,11 +31,7 @@ fn is_on_lan(world: &World, network: NetworkId) -> bool {
 /// Returns the VM that has a twin of `new` in any LAN network. They all count, because several can be on the same LAN.
 fn on_lan<'w>(world: &'w World, new: &NicRequest) -> Option<&'w Vm> {
     let is_lan = |nic: &NicRequest| is_on_lan(world, nic.network);
-    world
-        .vms
-        .specs()
-        .map(|(_, vm)| &vm.record)
-        .find(|vm| vm.nics.iter().any(|nic| is_twin(new, nic) && is_lan(nic)))
+    holders(world).find(|vm| vm.nics.iter().any(|nic| is_twin(new, nic) && is_lan(nic)))
 }
 
 /// Checks that the NICs of one VM can have their kept or chosen MAC addresses.

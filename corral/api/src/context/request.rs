@@ -2,7 +2,7 @@
 
 use corral_model::{
     Account, AccountId, DomainId, HostId, Job, JobCommand, JobId, Purpose, Role, Transaction, Versioned, Vm,
-    VmCommand, VmId, World, Zone, ZoneId, path,
+    VmCommand, VmId, World, Zone, ZoneId,
 };
 use corral_store::Sealer;
 use uuid::Uuid;
@@ -154,11 +154,6 @@ impl<'a> Request<'a> {
         } else {
             Err(ApiError::denied("the resource belongs to another account, which you may not manage"))
         }
-    }
-
-    /// Returns a transaction that fails if `account` has been deleted.
-    pub(crate) fn check_account_exists(account: AccountId) -> Transaction {
-        Transaction::default().check_exists(path::account(account))
     }
 
     /// Looks up the VM whose ID is in parameter `name`, and checks that the caller may access it.

@@ -70,10 +70,10 @@ impl<'a> NetworkView<'a> {
         })
     }
 
-    /// Extends `transaction` to list `tier` in this VPC, with the ACL `acl`. It fails if that ACL has been deleted.
+    /// Extends `transaction` to list `tier` in this VPC, with the ACL `acl`.
     pub(crate) fn set_tier(
         &self,
-        mut transaction: Transaction,
+        transaction: Transaction,
         tier: NetworkId,
         acl: Option<RuleId>,
     ) -> Result<Transaction, ApiError> {
@@ -85,7 +85,6 @@ impl<'a> NetworkView<'a> {
                     self.name, self.id
                 ))
             })?;
-            transaction = transaction.check_exists(NetworkSpec::rule_path(self.zone, self.id, acl));
         }
         let mut vpc = known.as_vpc().cloned().unwrap_or_default();
         vpc.tiers.insert(tier, acl);

@@ -145,9 +145,6 @@ fn plan_create(request: &Request<'_>, password: &PasswordHash) -> Result<Change,
     let home = parameters.id("domainid")?.unwrap_or(request.caller.domain);
     domain::managed_domain(request, "domainid", home)?;
     let name = parameters.text("account")?.unwrap_or(parameters.required("username")?);
-    if request.find_account(name, home).is_ok() {
-        return Err(ApiError::parameter(format_args!("an account named {name} already exists")));
-    }
     let (role, is_read_only) = chosen_role(request)?;
     // Terraform sends an empty value for the caller's own domain. An administrator there would manage too much.
     if role > Role::User {
@@ -164,7 +161,7 @@ fn plan_create(request: &Request<'_>, password: &PasswordHash) -> Result<Change,
         created_ms: now_ms(),
     };
     let id: AccountId = Uuid::new_v4().into();
-    let (first_id, first) = user::new(request, id, home, password)?;
+    let (first_id, first) = user::new(request, id, password)?;
     let transaction = Transaction::default()
         .create(path::catalog_name("accounts", home, name), &id)
         .create(path::account(id), &account)

@@ -71,7 +71,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let name = request.parameters.required("name")?;
     let parent = request.parameters.id("parentdomainid")?.unwrap_or(request.caller.domain);
     managed_domain(request, "parentdomainid", parent)?;
-    check_name(request, parent, name)?;
+    check_name(name)?;
     let domain = Domain { name: name.into(), parent: Some(parent), created_ms: now_ms() };
     let id: DomainId = Uuid::new_v4().into();
     let transaction =
@@ -87,7 +87,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     let domain = Domain { name: name.into(), ..known.record.clone() };
     let mut transaction = Transaction::default().set(path::domain(id), known, &domain);
     if name != known.name {
-        check_name(request, parent, name)?;
+        check_name(name)?;
         transaction = transaction
             .create(unique_name_path(parent, name), &id)
             .delete(unique_name_path(parent, &known.name));
@@ -139,15 +139,11 @@ fn parent_of(domain: &Domain) -> Result<DomainId, ApiError> {
     domain.parent.ok_or_else(|| ApiError::parameter("the root domain cannot be changed or deleted"))
 }
 
-fn check_name(request: &Request<'_>, parent: DomainId, name: &str) -> Result<(), ApiError> {
+fn check_name(name: &str) -> Result<(), ApiError> {
     if name.contains('/') {
         return Err(ApiError::parameter(
             "a domain name must not contain a slash, because slashes separate the parts of a domain path",
         ));
-    }
-    let mut domains = request.world.domains.values();
-    if domains.any(|domain| domain.parent == Some(parent) && domain.name == name) {
-        return Err(ApiError::parameter(format_args!("a domain named {name} already exists")));
     }
     Ok(())
 }

@@ -83,9 +83,6 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         let names: Vec<_> = TYPES.iter().map(|(name, ..)| *name).collect();
         invalid!("type" = kind, "must be one of: {}", names.join(", "))
     })?;
-    if request.world.groups.values().any(|group| group.account == account && group.name == name) {
-        return Err(ApiError::parameter(format_args!("an affinity group named {name} already exists")));
-    }
     let group = Group {
         name: name.into(),
         description: request.parameters.text("description")?.unwrap_or_default().into(),

@@ -38,14 +38,12 @@ pub(super) const COMMANDS: &[Command] = &[
         id("zoneid").required(),
     ])
     .only_for(Role::Admin)
-    .serialized()
     .asynchronous()
     .event("GUEST.IP6.PREFIX.CREATE", "GuestNetworkIpv6Prefix")
     .returns::<responses::Ipv6Prefix>(),
     Command::change("deleteGuestNetworkIpv6Prefix", "Deletes an IPv6 prefix that no network uses", delete)
         .takes(&[id("id").required()])
         .only_for(Role::Admin)
-        .serialized()
         .asynchronous()
         .event("GUEST.IP6.PREFIX.DELETE", "GuestNetworkIpv6Prefix")
         .returns::<responses::Success>(),
@@ -73,13 +71,6 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let range = addressing6::routable("prefix", request.parameters.required("prefix")?, 32..=64)?;
     if world.ipv6_prefixes.specs().count() >= PREFIXES_MAX {
         return Err(ApiError::limit(format_args!("a zone can have at most {PREFIXES_MAX} IPv6 prefixes")));
-    }
-    let prefixes = world.ipv6_prefixes.values().map(|other| (other.range, "the prefix"));
-    let uplink = world.ipv6_uplinks.values().map(|uplink| (uplink.subnet, "the public IPv6 range"));
-    if let Some((other, name)) = prefixes.chain(uplink).find(|(other, _)| other.overlaps(range)) {
-        return Err(ApiError::parameter(format_args!(
-            "{range} overlaps {name} {other}; choose another prefix"
-        )));
     }
     let own = IpRange::subnet(range.address().into(), range.prefix()).into_iter().collect::<AddressSet>();
     if own.without(&world.protected_set().addresses) != own {

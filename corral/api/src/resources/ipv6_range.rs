@@ -97,12 +97,6 @@ fn requested(request: &Request<'_>, before: Option<&Ipv6Uplink>) -> Result<Ipv6U
             "must be a host address of {subnet}, or a link-local address"
         ));
     }
-    if let Some(prefix) = request.world.ipv6_prefixes.values().find(|prefix| prefix.range.overlaps(subnet)) {
-        return Err(ApiError::parameter(format_args!(
-            "{subnet} overlaps the prefix {} for guest networks; choose another subnet",
-            prefix.range
-        )));
-    }
     Ok(Ipv6Uplink { id: before.map_or_else(|| Uuid::new_v4().into(), |it| it.id), subnet, router })
 }
 

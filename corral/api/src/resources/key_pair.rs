@@ -98,15 +98,6 @@ fn store_public_key(request: &Request<'_>, key: &str, private_key: Option<&str>)
                 answer,
             });
         }
-        if other.name == name {
-            return Err(ApiError::parameter(format_args!("a key pair named {name} already exists")));
-        }
-        if other.fingerprint == pair.fingerprint {
-            return Err(ApiError::parameter(format_args!(
-                "this key is already registered as the key pair {}",
-                other.name
-            )));
-        }
     }
     let id: KeyPairId = Uuid::new_v4().into();
     let transaction =

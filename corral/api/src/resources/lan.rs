@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 
 use corral_model::settings::NETWORK_BRIDGE;
-use corral_model::{AccountId, Cidr, Lan, MacAddress, Role, Scope, TargetState, VmId, World};
+use corral_model::{Cidr, Lan, MacAddress, NicId, Role, Scope, TargetState, VmId, World};
+use corral_planner::integrity::random_mac;
 use corral_planner::machines::machines;
-use corral_planner::quota::Holder;
-use uuid::Uuid;
 
 use super::network_offering::OfferingView;
 use crate::context::networks::{NetworkView, lan_lacks};
@@ -17,8 +16,8 @@ use crate::error::ApiError;
 const OF_GATEWAYS: [&str; 8] =
     ["gateway", "netmask", "startip", "endip", "networkdomain", "sourcenatipaddress", "vpcid", "aclid"];
 
-/// Reads the bridge and VLAN of a new network of `owner`. Returns `None` unless its offering is one for LAN networks.
-pub(super) fn requested(request: &Request<'_>, owner: AccountId) -> Result<Option<Lan>, ApiError> {
+/// Reads the bridge and VLAN of a new network. Returns `None` unless its offering is one for LAN networks.
+pub(super) fn requested(request: &Request<'_>) -> Result<Option<Lan>, ApiError> {
     let (world, parameters, offering) =
         (request.world, request.parameters, OfferingView::requested(request)?);
     if offering.has_vlan() != parameters.is_set("vlan") {
@@ -45,26 +44,7 @@ pub(super) fn requested(request: &Request<'_>, owner: AccountId) -> Result<Optio
     let default = || world.setting(&NETWORK_BRIDGE, Scope::Cloud);
     let bridge = parameters.text("corralbridge")?.map_or_else(default, Into::into);
     check_bridge(world, &bridge)?;
-    let lan = Lan { bridge, vlan: parameters.text("vlan")?.map(vlan_id).transpose()? };
-    if !parameters.flag("bypassvlanoverlapcheck", false) {
-        check_overlap(world, &lan, owner)?;
-    }
-    Ok(Some(lan))
-}
-
-/// Fails if another owner has a network on the same bridge and VLAN, because nothing would separate their VMs.
-fn check_overlap(world: &World, lan: &Lan, owner: AccountId) -> Result<(), ApiError> {
-    let mut same = world.nets.specs().filter(|(_, spec)| !spec.deleted && spec.as_lan() == Some(lan));
-    let other = same.find_map(|(_, spec)| Some((&spec.name, spec.account.filter(|&it| it != owner)?)));
-    let Some((name, other)) = other else { return Ok(()) };
-    let vlan = lan.vlan.map_or_else(|| "without a VLAN".into(), |id| format!("with VLAN {id}"));
-    Err(ApiError::parameter(format_args!(
-        "the network {name} of {} already uses the bridge {} {vlan}, so the VMs of both owners could reach each other; \
-         choose another VLAN, or allow that",
-        Holder::Account(other).describe(world),
-        lan.bridge
-    ))
-    .with_hint("bypassvlanoverlapcheck=true"))
+    Ok(Some(Lan { bridge, vlan: parameters.text("vlan")?.map(vlan_id).transpose()? }))
 }
 
 /// Parses `20`, or the URI `vlan://20` that CloudStack also accepts.
@@ -103,11 +83,10 @@ pub(super) fn overlap_warning(request: &Request<'_>, range: Cidr) -> Option<Stri
 pub(super) fn new_mac(
     request: &Request<'_>,
     network: &NetworkView<'_>,
-    chosen: Option<&str>,
+    (nic, chosen): (NicId, Option<&str>),
 ) -> Result<Option<MacAddress>, ApiError> {
-    let [a, b, c, d, e, ..] = Uuid::new_v4().into_bytes();
     match chosen {
-        None => Ok(network.lan().map(|_| MacAddress::local([a, b, c, d, e]))),
+        None => Ok(network.lan().map(|_| random_mac(nic))),
         Some(_) if network.lan().is_none() => Err(ApiError::parameter(format_args!(
             "a MAC address can be chosen only in a LAN network, which {} is not; omit it",
             network.name

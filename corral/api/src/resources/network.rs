@@ -7,6 +7,7 @@ use corral_model::{
     PublicAddress, Resource as _, Role, RuleAction, RuleId, Transaction, Versioned, World, path,
 };
 use corral_planner::controller::network_obstacle;
+use corral_planner::integrity::SHARES_VLAN;
 use corral_responses as responses;
 use uuid::Uuid;
 
@@ -211,7 +212,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let (parameters, (zone, _), vpc) = (request.parameters, request.zone()?, request.optional_vpc()?);
     let account = request.owner_in(vpc.as_ref())?;
     let name = parameters.required("name")?;
-    let lan = lan::requested(request, account)?;
+    let lan = lan::requested(request)?;
     let (range, router) = match (&vpc, addressing::subnet(parameters, 16..=29)?) {
         _ if lan.is_some() => (Lan::placeholders(), Lan::placeholders().address() | Ipv4Addr::from_bits(1)),
         (Some(vpc), _) => tier::subnet(request, vpc)?,
@@ -239,12 +240,15 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         created_ms: now_ms(),
         notes: Notes::default(),
     };
+    if spec.is_lan() && parameters.flag("bypassvlanoverlapcheck", false) {
+        spec.notes.settings.insert(SHARES_VLAN.into(), true.into());
+    }
     let id: NetworkId = Uuid::new_v4().into();
     let listing = vpc.map(|vpc| tier::join(request, &vpc, id, &mut spec)).transpose()?;
     OfferingView::apply_requested(request, &mut spec)?;
     let subnet = ipv6_prefix::allocate(request, id, &mut spec)?;
     let network = NetworkView::isolated(zone, id, &spec);
-    let mut transaction = Request::check_account_exists(account).create(NetworkSpec::path(zone, id), &spec);
+    let mut transaction = Transaction::default().create(NetworkSpec::path(zone, id), &spec);
     transaction.writes.extend(subnet.writes);
     if let Some(listing) = listing {
         transaction.writes.extend(listing.writes);

@@ -7,6 +7,7 @@ use corral_model::{
     NetworkId, NetworkOffering, NetworkOfferingId, NetworkSpec, Notes, Resource as _, Role, Transaction,
     Versioned, World,
 };
+use corral_planner::integrity::NETWORK_OFFERING;
 use corral_responses as responses;
 use uuid::Uuid;
 
@@ -133,9 +134,6 @@ const RECORDED: &[Parameter] = &[
     flag("ispersistent").about("Stored without effect"),
 ];
 const SORT_KEY: &[Parameter] = &[number("sortkey")];
-
-/// The key of the offering's ID in the notes of a network.
-const KEY: &str = "corraloffering";
 
 const PROVIDER: &str = "VirtualRouter";
 const TIER_PROVIDER: &str = "VpcVirtualRouter";
@@ -269,7 +267,7 @@ impl<'a> OfferingView<'a> {
     /// changing the stored ID, so an offering with the other policy does not count.
     pub(super) fn of(world: &'a World, network: &NetworkView<'_>, spec: Option<&NetworkSpec>) -> Self {
         let chosen = spec.and_then(|spec| {
-            let id = describe::recorded(&spec.notes, KEY)?;
+            let id = describe::recorded(&spec.notes, NETWORK_OFFERING)?;
             Self::all(world).find(|it| it.id == id && it.record.egress_allowed == spec.egress_allowed)
         });
         chosen.unwrap_or_else(|| Self::built_in(network, spec))
@@ -306,7 +304,7 @@ impl<'a> OfferingView<'a> {
             };
             return Err(ApiError::parameter(format_args!("the network offering {} {advice}", record.name)));
         }
-        if !record.is_enabled && describe::recorded(&spec.notes, KEY) != Some(id) {
+        if !record.is_enabled && describe::recorded(&spec.notes, NETWORK_OFFERING) != Some(id) {
             return Err(ApiError::parameter(format_args!(
                 "the network offering {} is disabled; ask an administrator to run `corral api updateNetworkOffering id=ID state=Enabled`",
                 record.name
@@ -314,9 +312,9 @@ impl<'a> OfferingView<'a> {
         }
         spec.egress_allowed = record.egress_allowed;
         spec.network_rate = record.network_rate;
-        spec.notes.settings.remove(KEY);
+        spec.notes.settings.remove(NETWORK_OFFERING);
         if id == TIER_WITHOUT_BALANCER || request.world.network_offerings.contains_key(&id) {
-            spec.notes.settings.insert(KEY.into(), id.to_string().into());
+            spec.notes.settings.insert(NETWORK_OFFERING.into(), id.to_string().into());
         }
         Ok(())
     }

@@ -133,7 +133,7 @@ pub(super) fn for_deployment(
             id,
             network: network.id,
             address: address.map(Lease),
-            mac: lan::new_mac(request, &network, mac)?,
+            mac: lan::new_mac(request, &network, (id, mac))?,
         });
         transaction = network.check_unchanged(transaction);
     }
@@ -218,11 +218,12 @@ fn add(request: &Request<'_>) -> Result<Change, ApiError> {
     let mac = request.parameters.text("macaddress")?;
     check_new_nic(request.world, vm.account, &nics, &network, address)?;
     lan::check_host(request.world, id, &network)?;
+    let nic = Uuid::new_v4().into();
     nics.push(NicRequest {
-        id: Uuid::new_v4().into(),
+        id: nic,
         network: network.id,
         address: address.map(Lease),
-        mac: lan::new_mac(request, &network, mac)?,
+        mac: lan::new_mac(request, &network, (nic, mac))?,
     });
     if mac.is_some() {
         kept_macs::check(request, &nics)?;

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use corral_model::{
     Bmc, HostId, PowerAction, PowerCommand, PowerSpec, PowerStatus, Resource as _, Role, Scope, Transaction,
-    path, settings,
+    settings,
 };
 use corral_planner::power::is_needed_for_quorum;
 use corral_responses as responses;
@@ -91,8 +91,7 @@ impl<'a> Edit<'a> {
     /// Returns the transaction that stores the changed spec.
     pub(super) fn transaction(&self) -> Result<Transaction, ApiError> {
         let (zone, known) = (self.request.zone()?.0, self.request.world.power.spec(self.host));
-        let has_host = Transaction::default().check_exists(path::host(zone, self.host));
-        Ok(has_host.put(PowerSpec::path(zone, self.host), known, &self.spec))
+        Ok(Transaction::default().put(PowerSpec::path(zone, self.host), known, &self.spec))
     }
 
     /// Describes the change for the event log. `action` is a phrase such as "enabling HA for".

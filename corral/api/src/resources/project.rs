@@ -173,7 +173,6 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     let (name, (admin, domain)) = (parameters.required("name")?, first_admin(request)?);
     let id: AccountId = Uuid::new_v4().into();
-    check_name(world, id, domain, name)?;
     let display_text = parameters.text("displaytext")?.unwrap_or(name).into();
     let project = Project {
         display_text,
@@ -203,22 +202,11 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     Ok(Change::with_receipt(request, transaction, Answer::named("project", &result))?.with_id(id))
 }
 
-/// Fails if another project of the domain has the name. Case is ignored, because Ansible ignores it in its lookups.
-fn check_name(world: &World, id: AccountId, domain: DomainId, name: &str) -> Result<(), ApiError> {
-    let lowercase = name.to_lowercase();
-    let mut others = ProjectView::all(world).filter(|view| view.id != id && view.account.domain == domain);
-    if others.any(|view| view.account.name.to_lowercase() == lowercase) {
-        return Err(ApiError::parameter(format_args!("a project named {name} already exists")));
-    }
-    Ok(())
-}
-
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     let (view, parameters) = (request.administered_project("id")?, request.parameters);
     let display_text = parameters.text("displaytext")?.unwrap_or(&view.project.display_text).into();
     let mut account = view.with_project(Project { display_text, ..with_changed_roles(request, &view)? });
     if let Some(name) = parameters.text("name")? {
-        check_name(request.world, view.id, account.domain, name)?;
         account.name = name.into();
     }
     respond(request, view.id, &account, view.replace(request, &account)?)

@@ -5,14 +5,15 @@ use std::net::Ipv4Addr;
 
 use corral_model::{
     AccountId, NetworkCommand, Notes, PublicAddress, PublicAddressId, PublicRangeId, Resource as _, Role,
-    World, ZoneId,
+    Transaction, World, ZoneId,
 };
+use corral_planner::integrity::public_ports;
 use corral_planner::machines::machines;
 use corral_planner::quota::{ACCOUNT_ADDRESSES_MAX, Holder, ResourceType};
 use corral_responses as responses;
 use uuid::Uuid;
 
-use super::rule::{Address, public_ports};
+use super::rule::Address;
 use crate::change::Change;
 use crate::change::operation::UserOperation;
 use crate::command::{
@@ -312,7 +313,7 @@ fn associate(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, mut address) = new(request, account, &network, "ipaddress")?;
     address.tier = Some(named.id).filter(|&tier| tier != network.id);
     let transaction = network
-        .check_unchanged(Request::check_account_exists(account))
+        .check_unchanged(Transaction::default())
         .create(PublicAddress::path(network.zone, id), &address);
     let operation = UserOperation {
         resource: ("IpAddress", id.into()),

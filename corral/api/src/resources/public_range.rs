@@ -1,6 +1,6 @@
 //! Ranges of public IP addresses on the hosts' external network. CloudStack calls them VLAN IP ranges.
 
-use corral_model::{PublicRange, PublicRangeId, Resource as _, Role, Transaction, ZoneId};
+use corral_model::{PublicAddress, PublicRange, PublicRangeId, Resource as _, Role, Transaction, ZoneId};
 use corral_planner::machines::machines;
 use corral_responses as responses;
 use uuid::Uuid;
@@ -47,7 +47,6 @@ pub(super) const COMMANDS: &[Command] = &[
         .takes(&[text("gateway"), text("netmask"), text("startip"), text("endip"), id("zoneid")])
         .shares(&[IPV6])
         .only_for(Role::Admin)
-        .serialized()
         .restricts(&[
             Unsupported(&[
                 "account",
@@ -70,7 +69,6 @@ pub(super) const COMMANDS: &[Command] = &[
         .takes(&[id("id").required(), text("gateway"), text("netmask"), text("startip"), text("endip")])
         .shares(&[IPV6])
         .only_for(Role::Admin)
-        .serialized()
         .restricts(&[Unsupported(&["endipv6", "startipv6"]), Fixed(&["forsystemvms"], "false")])
         .event("VLAN.IP.RANGE.UPDATE", "VlanIpRange")
         .returns::<responses::PublicRange>(),
@@ -81,7 +79,6 @@ pub(super) const COMMANDS: &[Command] = &[
     )
     .takes(&[id("id").required()])
     .only_for(Role::Admin)
-    .serialized()
     .event("VLAN.IP.RANGE.DELETE", "VlanIpRange")
     .returns::<responses::Success>(),
 ];
@@ -133,9 +130,17 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
             )));
         }
     }
-    let transaction = Transaction::default().set(PublicRange::path(zone, id), known, &range);
+    let transaction = check_unallocated(request)?.set(PublicRange::path(zone, id), known, &range);
     let answer = Answer::named("vlan", &describe_range(zone, id, &range));
     operation(request, id, &range, "changing a range to").respond(request, transaction, answer)
+}
+
+/// Returns a transaction that fails if the controller has meanwhile allocated an address, which may be in any range.
+fn check_unallocated(request: &Request<'_>) -> Result<Transaction, ApiError> {
+    let (addresses, (zone, _)) = (&request.world.public_addresses, request.zone()?);
+    let waiting = addresses.specs().filter(|(id, _)| addresses.status(*id).is_none());
+    Ok(waiting
+        .fold(Transaction::default(), |all, (id, _)| all.check_absent(PublicAddress::status_path(zone, id))))
 }
 
 /// Reads a range from the request. The parts that the request omits are taken from `before`.
@@ -166,23 +171,8 @@ fn requested_range(request: &Request<'_>, before: Option<&PublicRange>) -> Resul
 
 fn check_conflicts(request: &Request<'_>, id: PublicRangeId, range: &PublicRange) -> Result<(), ApiError> {
     let world = request.world;
-    let others = || world.public_ranges.specs().filter(|(other, _)| *other != id).map(|(_, range)| range);
-    if others().count() >= RANGES_MAX {
+    if world.public_ranges.keys().filter(|other| **other != id).count() >= RANGES_MAX {
         return Err(ApiError::limit(format_args!("a zone can have at most {RANGES_MAX} public ranges")));
-    }
-    for other in others().filter(|other| other.subnet.overlaps(range.subnet)) {
-        if (other.subnet, other.router) != (range.subnet, range.router) {
-            return Err(ApiError::parameter(format_args!(
-                "{} overlaps the public subnet {}; use the same subnet and the gateway {}",
-                range.subnet, other.subnet, other.router
-            )));
-        }
-        if range.first <= other.last && other.first <= range.last {
-            return Err(ApiError::parameter(format_args!(
-                "the addresses overlap the range {}-{}; choose others",
-                other.first, other.last
-            )));
-        }
     }
     // A range that already has such an address can still be changed. The controller never allocates that address.
     let is_old =
@@ -193,8 +183,7 @@ fn check_conflicts(request: &Request<'_>, id: PublicRangeId, range: &PublicRange
             "the range contains {address}, which belongs to {machine}; choose addresses that no machine uses"
         )));
     }
-    let mut networks = NetworkView::shared(world).into_iter().chain(NetworkView::all_owned(world));
-    match networks.find(|network| network.range.overlaps(range.subnet)) {
+    match NetworkView::shared(world).filter(|shared| shared.range.overlaps(range.subnet)) {
         Some(network) => Err(ApiError::parameter(format_args!(
             "{} overlaps the network {} ({}); choose another subnet",
             range.subnet, network.name, network.range
@@ -209,13 +198,14 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     let (id, world) = (request.parameters.required_id::<PublicRangeId>("id")?, request.world);
     let range = world.public_ranges.get(&id).ok_or_else(|| ApiError::no_such("id", id))?;
+    // This includes the released addresses that a gateway may still use.
     if let Some((_, used)) = world.public_addresses.statuses().find(|(_, used)| used.range == Some(id)) {
         return Err(ApiError::in_use(format_args!(
             "the address {} of this range is allocated; release the address first",
             used.address
         )));
     }
-    let transaction = Transaction::default().delete(PublicRange::path(request.zone()?.0, id));
+    let transaction = check_unallocated(request)?.delete(PublicRange::path(request.zone()?.0, id));
     operation(request, id, range, "deleting").respond(request, transaction, Answer::success())
 }
 

@@ -46,7 +46,6 @@ pub(super) const COMMANDS: &[Command] = &[
         map("migrateto").about("The migrations, as migrateto[0].vm and migrateto[0].host"),
     ])
     .asynchronous()
-    .serialized()
     .only_for(Role::Admin)
     .event("CLUSTER.DRS", "Cluster")
     .returns::<responses::RebalancePlan>(),

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use corral_model::{
-    AccountId, BalancerProtocol, Cidr, FirewallRule, NetworkId, NetworkSpec, Notes, Ports, PublicAddress,
-    PublicAddressId, Resource as _, Rule, RuleAction, RuleId, Traffic, Transaction, Transport, Versioned, Vm,
-    VmId, VmState, World, path,
+    AccountId, Cidr, FirewallRule, NetworkId, NetworkSpec, Notes, PublicAddress, PublicAddressId,
+    Resource as _, Rule, RuleAction, RuleId, Traffic, Transaction, Versioned, Vm, VmId, VmState, World, path,
 };
+use corral_planner::integrity::{address_of, public_ports};
 use uuid::Uuid;
 
 use crate::change::operation::pending_resources;
@@ -304,33 +304,6 @@ impl<'a> Address<'a> {
             && !matches!(VmState::of(world, id), VmState::Destroyed | VmState::Expunging | VmState::Error)
             && vm.requested_nics(self.network.zone, id).any(|nic| nic.network == self.inner.id);
         address_in(world, id, self.inner.id).filter(|_| is_usable)
-    }
-}
-
-/// Returns the public address that a rule belongs to. Egress and ACL rules have none.
-pub(super) const fn address_of(action: &RuleAction) -> Option<PublicAddressId> {
-    match action {
-        RuleAction::Firewall(rule) => Some(rule.address),
-        RuleAction::Forward(rule) => Some(rule.address),
-        RuleAction::Balance(rule) => Some(rule.address),
-        RuleAction::Egress(_) | RuleAction::Ipv6(_) | RuleAction::Acl(_) | RuleAction::AclRule(_) => None,
-    }
-}
-
-/// Returns the ports that a port forwarding or load balancer rule occupies on its address.
-pub(super) fn public_ports(action: &RuleAction) -> Option<(Transport, Ports)> {
-    match action {
-        RuleAction::Forward(rule) => Some((rule.transport, rule.public)),
-        RuleAction::Balance(rule) => {
-            let transport =
-                if rule.protocol == BalancerProtocol::Udp { Transport::Udp } else { Transport::Tcp };
-            Some((transport, Ports { first: rule.public_port, last: rule.public_port }))
-        }
-        RuleAction::Firewall(_)
-        | RuleAction::Egress(_)
-        | RuleAction::Ipv6(_)
-        | RuleAction::Acl(_)
-        | RuleAction::AclRule(_) => None,
     }
 }
 

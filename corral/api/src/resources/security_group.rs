@@ -154,11 +154,10 @@ fn requested<'a>(request: &Request<'a>, [id, name]: [&str; 2]) -> Result<FoundGr
 }
 
 /// Looks up the security groups requested for a VM of `account` in the `securitygroupids` or
-/// `securitygroupnames` parameter. Makes `transaction` fail if one of the groups has been deleted.
+/// `securitygroupnames` parameter.
 pub(super) fn for_vm(
     request: &Request<'_>,
     account: AccountId,
-    transaction: &mut Transaction,
 ) -> Result<BTreeSet<SecurityGroupId>, ApiError> {
     let (world, parameters) = (request.world, request.parameters);
     let names = parameters.list("securitygroupnames");
@@ -178,12 +177,7 @@ pub(super) fn for_vm(
         own.map(|_| id).ok_or_else(|| ApiError::no_such("securitygroupids", id))
     });
     let by_name = names.into_iter().map(|name| find_by_name(world, account, name).map(|(id, _)| id));
-    let groups: BTreeSet<_> = by_id.chain(by_name).collect::<Result<_, _>>()?;
-    for &id in &groups {
-        *transaction =
-            std::mem::take(transaction).check_exists(NetworkSpec::group_path(request.zone()?.0, id));
-    }
-    Ok(groups)
+    by_id.chain(by_name).collect()
 }
 
 /// Fails if a VM has security groups but no NIC in the shared network, the only network in which they apply.
@@ -220,9 +214,6 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     if name.contains(',') {
         return Err(ApiError::parameter("the name of a security group cannot have a comma"));
     }
-    if find_by_name(world, account, name).is_ok() {
-        return Err(ApiError::parameter(format_args!("a security group named {name} already exists")));
-    }
     if security_groups(world).filter(|(_, group)| group.account == account).count() >= GROUPS_MAX {
         return Err(ApiError::limit(format_args!(
             "an account can have at most {GROUPS_MAX} security groups"
@@ -237,7 +228,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         notes: Notes::default(),
     };
     let id: SecurityGroupId = Uuid::new_v4().into();
-    let transaction = Request::check_account_exists(account)
+    let transaction = Transaction::default()
         .create(unique_name_path(&group), &id)
         .create(NetworkSpec::group_path(request.zone()?.0, id), &group);
     let answer = Answer::named("securitygroup", &describe_group(world, id, &group));
@@ -245,22 +236,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
 }
 
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
-    let ((id, group), world) = (requested(request, ["id", "name"])?, request.world);
-    if let Some((_, vm)) = members(world, id).next() {
-        return Err(ApiError::in_use(format_args!(
-            "the VM {} is in the security group {}; change the VM's security groups or expunge the VM first",
-            vm.name, group.name
-        )));
-    }
-    let refers_to_it = |other: &SecurityGroup| {
-        other.ingress.values().chain(other.egress.values()).any(|rule| rule.remote == Remote::Group(id))
-    };
-    if security_groups(world).any(|(other_id, other)| other_id != id && refers_to_it(other)) {
-        return Err(ApiError::in_use(format_args!(
-            "the security group {} is used by a rule of another security group; revoke that rule first",
-            group.name
-        )));
-    }
+    let (id, group) = requested(request, ["id", "name"])?;
     let transaction = Transaction::default()
         .delete(unique_name_path(group))
         .delete(NetworkSpec::group_path(request.zone()?.0, id));
@@ -309,7 +285,6 @@ fn authorize(request: &Request<'_>, direction: Direction) -> Result<Change, ApiE
     // Terraform takes the ID of its rule from the result, which must therefore have only the new rules.
     let mut added =
         SecurityGroup { ingress: BTreeMap::new(), egress: BTreeMap::new(), ..known.record.clone() };
-    let mut transaction = Transaction::default();
     for remote in requested_remotes(request, known.account)? {
         let (rule_id, rule, rules) =
             (Uuid::new_v4().into(), GroupRule { traffic, remote }, direction.rules_mut(&mut group));
@@ -324,9 +299,6 @@ fn authorize(request: &Request<'_>, direction: Direction) -> Result<Change, ApiE
                 "a security group can have at most {RULES_MAX} rules in each direction"
             )));
         }
-        if let Remote::Group(other) = remote {
-            transaction = transaction.check_exists(NetworkSpec::group_path(zone, other));
-        }
         rules.insert(rule_id, rule);
         direction.rules_mut(&mut added).insert(rule_id, rule);
         // Terraform compares the range that it reads back with the one that it sent.
@@ -340,7 +312,7 @@ fn authorize(request: &Request<'_>, direction: Direction) -> Result<Change, ApiE
             }
         }
     }
-    let transaction = transaction.set(NetworkSpec::group_path(zone, id), known, &group);
+    let transaction = Transaction::default().set(NetworkSpec::group_path(zone, id), known, &group);
     // The result is stored in a znode, so it omits the list of VMs, whose length has no limit.
     let answer = responses::SecurityGroup {
         virtualmachineids: Vec::new(),

@@ -11,6 +11,7 @@ use corral_model::{
     VolumeCommand, VolumeId, World, path,
 };
 use corral_planner::controller::copies::check_snapshot_ready;
+use corral_planner::integrity;
 use corral_responses as responses;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -147,8 +148,12 @@ pub(super) const COMMANDS: &[Command] = &[
         .restricts(&[Unsupported(&["accounts", "op", "projectids"])])
         .event("TEMPLATE.UPDATE", "Template")
         .returns::<responses::Success>(),
-    Command::change("deleteTemplate", "Deletes a template; VMs created from it keep running", delete)
-        .takes(&[id("id").required(), flag("forced"), id("zoneid")])
+    Command::change("deleteTemplate", "Deletes a template that no VM was created from", delete)
+        .takes(&[
+            id("id").required(),
+            flag("forced").about("Whether to delete the template although VMs were created from it"),
+            id("zoneid"),
+        ])
         .asynchronous()
         .restricts(&[Ignored(&["issystem"])])
         .event("TEMPLATE.DELETE", "Template")
@@ -543,15 +548,15 @@ fn update_permissions(request: &Request<'_>) -> Result<Change, ApiError> {
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, known) = owned_template(request)?;
     check_zones(request)?;
-    let mut machines = request.world.vms.values().filter_map(|entry| entry.spec.as_ref());
     if request.parameters.declares("forced")
-        && !request.parameters.flag("forced", true)
-        && machines.any(|vm| vm.template == id)
+        && !request.parameters.flag("forced", false)
+        && integrity::is_used(request.world, integrity::Kind::Template, id)
     {
         return Err(ApiError::parameter(format_args!(
-            "template {} is in use by VMs; expunge those VMs first, or pass forced=true in the API",
+            "template {} is in use by VMs, which could not be reinstalled without it; expunge those VMs first, or delete it anyway",
             known.name
-        )));
+        ))
+        .with_hint("forced=true"));
     }
     let kept = Tombstone::of_template(known, now_ms());
     let transaction = tombstone::for_template(request.world, id, &kept)

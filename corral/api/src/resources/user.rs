@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use corral_model::{
-    AccessState, AccountId, ApiKeys, DomainId, PasswordHash, Purpose, Role, Secret, Transaction, User,
-    UserId, Versioned, World, path,
+    AccessState, AccountId, ApiKeys, PasswordHash, Purpose, Role, Secret, Transaction, User, UserId,
+    Versioned, World, path,
 };
 use corral_responses as responses;
 use uuid::Uuid;
@@ -143,7 +143,6 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
 pub(super) fn new(
     request: &Request<'_>,
     account: AccountId,
-    domain: DomainId,
     password: &PasswordHash,
 ) -> Result<(UserId, User), ApiError> {
     let text = |name: &str| request.parameters.required(name).map(str::to_owned);
@@ -162,18 +161,7 @@ pub(super) fn new(
         suspended: None,
         created_ms: now_ms(),
     };
-    check_name(request, domain, &user.name)?;
     Ok((Uuid::new_v4().into(), user))
-}
-
-fn check_name(request: &Request<'_>, domain: DomainId, name: &str) -> Result<(), ApiError> {
-    let world = request.world;
-    let is_there =
-        |user: &User| world.accounts.get(&user.account).is_some_and(|account| account.domain == domain);
-    if world.users.values().any(|user| user.name == name && is_there(user)) {
-        return Err(ApiError::parameter(format_args!("a user named {name} already exists")));
-    }
-    Ok(())
 }
 
 fn create<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
@@ -192,7 +180,7 @@ fn plan_create(request: &Request<'_>, password: &PasswordHash) -> Result<Change,
             "you cannot create a user in an account that has a higher role than yours",
         ));
     }
-    let (id, user) = new(request, account, domain, password)?;
+    let (id, user) = new(request, account, password)?;
     let transaction = Transaction::default()
         .check(path::account(account), known)
         .create(path::catalog_name("users", domain, &user.name), &id)
@@ -278,7 +266,6 @@ fn plan_update(request: &Request<'_>, password: Option<&PasswordHash>) -> Result
         return Ok(replace(request, id, known, &user));
     };
     let account = request.world.accounts.get(&known.account).ok_or_else(|| ApiError::no_such("id", id))?;
-    check_name(request, account.domain, name)?;
     user.name = name.into();
     let Change { transaction, answer } = replace(request, id, known, &user);
     let transaction = transaction

@@ -187,7 +187,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let id: NetworkId = Uuid::new_v4().into();
     let vpc = NetworkView::isolated(zone, id, &spec);
     let (address_id, address) = public_address::new(request, account, &vpc, "sourcenatipaddress")?;
-    let transaction = Request::check_account_exists(account)
+    let transaction = Transaction::default()
         .create(NetworkSpec::path(zone, id), &spec)
         .create(PublicAddress::path(zone, address_id), &PublicAddress { source_nat: true, ..address });
     let result = Answer::named("vpc", &describe_vpc(request, &vpc, &spec));

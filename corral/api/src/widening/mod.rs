@@ -8,6 +8,7 @@ mod effect;
 mod empty;
 mod limits;
 mod multi_step;
+mod races;
 
 use std::collections::{BTreeMap, BTreeSet};
 

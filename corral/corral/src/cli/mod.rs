@@ -373,8 +373,13 @@ pub(crate) enum Image {
         #[arg(long)]
         json: bool,
     },
-    /// Removes an image; VMs created from it keep running
-    Rm { name: String },
+    /// Removes an image
+    Rm {
+        name: String,
+        /// Removes it although VMs were created from it; they keep running, but cannot be reinstalled from it
+        #[arg(long)]
+        force: bool,
+    },
 }
 
 #[derive(Debug, Args)]

@@ -48,8 +48,8 @@ fn image_lookup_prefers_the_callers_own_image_to_an_administrators_image_with_th
     let adas = publish("ada", "base");
     assert_eq!(template_of(&ada, "base"), adas);
 
-    cloud.run_ok(&["image", "rm", "base"]);
-    cloud.run_ok(&["image", "rm", &eves]);
+    cloud.run_ok(&["image", "rm", "base", "--force"]);
+    cloud.run_ok(&["image", "rm", &eves, "--force"]);
     let left = admin.ok("listTemplates", &[("templatefilter", "all"), ("name", "base")]);
     assert_eq!((&left["count"], text(&left["template"][0]["id"])), (&json!(1), adas.as_str()));
 }

@@ -40,7 +40,7 @@ fn templates_and_vms_keep_the_chosen_os_type() {
         || admin.send(&format!("listVirtualMachines id={vm}"))["virtualmachine"][0]["osdisplayname"].clone();
     let updated = admin.send(&format!("updateTemplate id={template} ostypeid={centos}"));
     assert_eq!(updated["template"]["ostypename"], "CentOS 7");
-    admin.send(&format!("deleteTemplate id={template}"));
+    admin.send(&format!("deleteTemplate id={template} forced=true"));
     assert_eq!(os(), "Ubuntu 22.04 LTS");
     admin.refused(&format!("updateVirtualMachine id={vm} ostypeid={vm}"), 431, "does not exist");
     admin.send(&format!("updateVirtualMachine id={vm} ostypeid={centos}"));

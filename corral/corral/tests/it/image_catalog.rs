@@ -100,7 +100,7 @@ fn catalog_image_runs_with_a_generated_key_a_usable_disk_and_enough_memory() {
     assert_eq!(rig.json("run hello")["keypairs"], Value::Null);
     assert_eq!(rig.json("run hello --wait")["keypairs"], "id_ed25519");
 
-    rig.cloud.line_ok("image rm ubuntu:24.04");
+    rig.cloud.line_ok("image rm ubuntu:24.04 --force");
     let id = format!("id={}", vm["id"].as_str().unwrap());
     assert_eq!(
         rig.cloud.api(&["listVirtualMachines", &id])["virtualmachine"][0]["corralloginuser"],

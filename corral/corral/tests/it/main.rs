@@ -53,6 +53,7 @@ mod passwords;
 mod power;
 mod projects;
 mod protection;
+mod races;
 mod recorded_clients;
 mod released;
 mod replicas;
@@ -125,7 +126,7 @@ fn cli_can_run_stop_start_reboot_and_remove_a_vm() {
         assert!(cloud.run_ok(&["why", "web"]).contains(&state.to_lowercase()), "{words:?}");
     }
     cloud.run_ok(&["rm", "web"]);
-    cloud.run_ok(&["image", "rm", "debian"]);
+    cloud.run_ok(&["image", "rm", "debian", "--force"]);
     assert!(!cloud.run_ok(&["ls"]).contains("web"));
 }
 
@@ -138,7 +139,8 @@ fn vm_still_shows_its_template_and_offering_names_after_both_are_removed() {
     let vm = || cloud.api(&["listVirtualMachines"])["virtualmachine"][0].clone();
     let id = |field: &str| format!("id={}", vm()[field].as_str().unwrap());
     cloud.api(&["updateTemplate", &id("templateid"), "name=bookworm", "displaytext=Debian 12"]);
-    cloud.api(&["deleteTemplate", &id("templateid")]);
+    assert!(cloud.line_err("image rm bookworm").contains("delete it anyway with --force"));
+    cloud.line_ok("image rm bookworm --force");
     cloud.api(&["deleteServiceOffering", &id("serviceofferingid")]);
 
     let names =

@@ -24,7 +24,10 @@ struct Watched {
 }
 
 impl Watched {
-    fn new(cloud: Cloud) -> Self {
+    fn new(mut cloud: Cloud) -> Self {
+        let (domain, role) = (corral_model::DomainId::ROOT, "user");
+        let owner = serde_json::json!({ "name": "ada", "domain": domain, "role": role, "standing": "enabled", "created_ms": 0 });
+        cloud.commit(&Transaction::default().create(path::account(ACCOUNT), &owner));
         Self { cloud, timers: Timers::default(), layout: corral_model::Cloud::LAYOUT }
     }
 
@@ -697,9 +700,7 @@ fn strict_cloud_hides_nesting_from_new_vms_and_names_the_existing_ones() {
     let facts = watched.cloud.world().hosts[&host].facts.clone().unwrap().record;
     let mut zone = watched.cloud.world().zones[&ZONE].record.clone();
     zone.networking.strict = true;
-    let account = serde_json::json!({ "name": "ada", "domain": ACCOUNT, "role": "user", "standing": "enabled", "created_ms": 0 });
-    let strict =
-        Transaction::default().overwrite(path::zone(ZONE), &zone).create(path::account(ACCOUNT), &account);
+    let strict = Transaction::default().overwrite(path::zone(ZONE), &zone);
     watched
         .commit(&strict.overwrite(path::facts(ZONE, host), &Facts { hypervisor: Hypervisor::Kvm, ..facts }));
     let new = watched.cloud.create_vm(|_| {});

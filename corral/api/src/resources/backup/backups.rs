@@ -1,8 +1,8 @@
 //! Commands that take, list, test and delete backups.
 
 use corral_model::{
-    Backup, BackupAssignment, BackupCommand, BackupId, BackupRepository, BackupState, Notes, Resource as _,
-    Role, Transaction, VolumeCommand, VolumeId, path,
+    Backup, BackupAssignment, BackupCommand, BackupId, BackupState, Notes, Resource as _, Role, Transaction,
+    VolumeCommand, VolumeId,
 };
 use corral_planner::controller::backups::{
     backup_position, check_backup, check_deletion, check_verification,
@@ -115,9 +115,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     };
     let id: BackupId = Uuid::new_v4().into();
     let transaction = Transaction::default()
-        .check_exists(path::vm(zone, vm))
         .check(BackupAssignment::path(zone, vm), assignment)
-        .check_exists(BackupRepository::path(zone, offering.repository))
         .create(Backup::path(zone, id), &backup);
     let (operation, command) = (operation(id, &backup, "taking"), VolumeCommand::BackUpVm(id));
     Ok(operation.queue(request, VolumeId::root_of(vm), &command, transaction, Answer::success())?.with_id(id))

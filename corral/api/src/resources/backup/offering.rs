@@ -2,7 +2,7 @@
 
 use corral_model::{
     BackupAssignment, BackupOffering, BackupOfferingId, BackupRepository, BackupRepositoryId, BackupSchedule,
-    Resource as _, Role, Transaction, Versioned, Vm, VmId, World, path,
+    Resource as _, Role, Transaction, Versioned, Vm, VmId, World,
 };
 use corral_planner::controller::backups::{check_offering_removal, release_bitmaps};
 use corral_responses as responses;
@@ -41,19 +41,16 @@ pub(crate) const COMMANDS: &[Command] = &[
             id("zoneid"),
         ])
         .asynchronous()
-        .serialized()
         .only_for(Role::Admin)
         .event("BACKUP.IMPORT.OFFERING", "BackupOffering")
         .returns::<responses::BackupOffering>(),
     Command::change("updateBackupOffering", "Updates a backup offering", update)
         .takes(&[id("id").required(), text("name"), text("description"), ALLOWS_USERS])
-        .serialized()
         .only_for(Role::Admin)
         .event("BACKUP.OFFERING.EDIT", "BackupOffering")
         .returns::<responses::BackupOffering>(),
     Command::change("deleteBackupOffering", "Deletes a backup offering that no VM has", delete)
         .takes(&[id("id").required()])
-        .serialized()
         .only_for(Role::Admin)
         .event("BACKUP.OFFERING.DELETE", "BackupOffering")
         .returns::<responses::Success>(),
@@ -121,7 +118,7 @@ fn import(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     let id: BackupOfferingId = Uuid::new_v4().into();
     let offering = BackupOffering {
-        name: check_name(world, id, parameters.required("name")?)?,
+        name: parameters.required("name")?.into(),
         description: parameters.required("description")?.into(),
         repository,
         allows_users: parameters.flag(ALLOWS_USERS.name, false),
@@ -132,13 +129,6 @@ fn import(request: &Request<'_>) -> Result<Change, ApiError> {
         .create(BackupOffering::path(zone, id), &offering);
     let operation = operation(request, id, &offering, "creating");
     Ok(operation.complete(request, transaction, answer(world, id, &offering))?.with_id(id))
-}
-
-fn check_name(world: &World, id: BackupOfferingId, name: &str) -> Result<String, ApiError> {
-    if world.backup_offerings.specs().any(|(other, it)| other != id && it.name == name) {
-        return Err(ApiError::parameter(format_args!("a backup offering named {name} already exists")));
-    }
-    Ok(name.into())
 }
 
 fn named<'a>(
@@ -152,7 +142,7 @@ fn named<'a>(
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     let (world, parameters, (id, known)) = (request.world, request.parameters, named(request, "id")?);
     let offering = BackupOffering {
-        name: check_name(world, id, parameters.text("name")?.unwrap_or(&known.name))?,
+        name: parameters.text("name")?.unwrap_or(&known.name).into(),
         description: parameters.text("description")?.unwrap_or(&known.description).into(),
         allows_users: parameters.flag(ALLOWS_USERS.name, known.allows_users),
         ..known.record.clone()
@@ -187,7 +177,6 @@ fn assign(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     // Rewriting the offering makes its concurrent deletion fail.
     let transaction = Transaction::default()
-        .check_exists(path::vm(zone, id))
         .put(BackupAssignment::path(zone, id), known, &BackupAssignment { offering })
         .set(BackupOffering::path(zone, offering), chosen, &chosen.record);
     let doing = format!("assigning the backup offering {} to", chosen.name);

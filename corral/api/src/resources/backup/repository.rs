@@ -164,7 +164,7 @@ fn add<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerF
 
 fn plan_add(request: &Request<'_>, id: BackupRepositoryId) -> Result<Change, ApiError> {
     request.check_zone()?;
-    let repository = repository_spec::read(request, id, None)?;
+    let repository = repository_spec::read(request, None)?;
     let (zone, _) = request.zone()?;
     let mut transaction = Transaction::default().create(BackupRepository::path(zone, id), &repository);
     // The caller means the directory that this host sees.
@@ -209,7 +209,7 @@ fn update<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handl
         let queued = api.change(|world| {
             let request = &Request::new(api, world, caller, parameters);
             let (_, known) = named(request)?;
-            let changed = repository_spec::read(request, id, Some(known))?;
+            let changed = repository_spec::read(request, Some(known))?;
             versions = Some((known.record.clone(), changed.clone()));
             plan_update(request, &changed, "updating")
         });

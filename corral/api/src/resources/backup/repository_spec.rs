@@ -1,9 +1,7 @@
 //! Reads the settings and credentials of a backup repository from a request. An error never repeats a value, because
 //! swapped arguments would put a secret into it.
 
-use corral_model::{
-    BackupRepository, BackupRepositoryId, HasSecret as _, HostId, RepositoryCredentials, World,
-};
+use corral_model::{BackupRepository, HasSecret as _, HostId, RepositoryCredentials};
 
 use crate::command::{Parameter, flag, id, text};
 use crate::context::request::Request;
@@ -42,10 +40,9 @@ const VALUE_MAX: usize = 1024;
 /// The maximum length of the CA certificates, in characters.
 const CA_MAX: usize = 64 * 1024;
 
-/// Returns the spec of the repository `id`. It keeps the values of `known` that the request omits.
+/// Returns the spec of a repository. It keeps the values of `known` that the request omits.
 pub(super) fn read(
     request: &Request<'_>,
-    id: BackupRepositoryId,
     known: Option<&BackupRepository>,
 ) -> Result<BackupRepository, ApiError> {
     let parameters = request.parameters;
@@ -92,7 +89,7 @@ pub(super) fn read(
         },
         created_ms: known.map_or_else(now_ms, |known| known.created_ms),
     };
-    check(request.world, id, &repository)?;
+    check(&repository)?;
     Ok(repository)
 }
 
@@ -145,7 +142,7 @@ fn pruner(request: &Request<'_>) -> Result<Option<HostId>, ApiError> {
     }
 }
 
-fn check(world: &World, id: BackupRepositoryId, repository: &BackupRepository) -> Result<(), ApiError> {
+fn check(repository: &BackupRepository) -> Result<(), ApiError> {
     let BackupRepository { name, address, region, ca, .. } = repository;
     if name.contains("://") || name.contains(char::is_control) {
         return Err(invalid!("name", "must not be a URL or have control characters"));
@@ -160,17 +157,6 @@ fn check(world: &World, id: BackupRepositoryId, repository: &BackupRepository) -
         }
         if !address.starts_with("s3:https:") {
             return Err(invalid!("corralcacert", "needs an address that begins with s3:https://"));
-        }
-    }
-    for (_, other) in world.backup_repositories.specs().filter(|(other, _)| *other != id) {
-        if other.name == *name {
-            return Err(ApiError::parameter(format_args!("a backup repository named {name} already exists")));
-        }
-        if other.address == *address {
-            return Err(ApiError::parameter(format_args!(
-                "this address has already been added as {}",
-                other.name
-            )));
         }
     }
     Ok(())

@@ -158,13 +158,6 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
         return Err(ApiError::parameter("the default cluster cannot be deleted, because new hosts join it"));
     }
     let cluster = world.clusters.get(&id).ok_or_else(|| ApiError::no_such("id", id))?;
-    if let Some((_, host)) = world.hosts.specs().find(|(_, host)| host.cluster == Some(id)) {
-        return Err(ApiError::internal(format_args!(
-            "the cluster {} still has the host {}; move its hosts to another cluster first",
-            cluster.name, host.name
-        ))
-        .with_hint("addHost"));
-    }
     let transaction = Transaction::default()
         .delete_unchanged(Cluster::path(zone, id), cluster)
         .delete(name_path(KIND, &cluster.name));

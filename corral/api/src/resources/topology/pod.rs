@@ -126,12 +126,6 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
         return Err(ApiError::parameter("the default pod cannot be deleted, because new hosts join it"));
     }
     let pod = world.pods.get(&id).ok_or_else(|| ApiError::no_such("id", id))?;
-    if let Some(cluster) = world.clusters.values().find(|cluster| cluster.pod == id) {
-        return Err(ApiError::internal(format_args!(
-            "the pod {} still has the cluster {}; delete its clusters first",
-            pod.name, cluster.name
-        )));
-    }
     let transaction =
         Transaction::default().delete_unchanged(Pod::path(zone, id), pod).delete(name_path(KIND, &pod.name));
     Ok(Change { transaction, answer: Answer::success() })

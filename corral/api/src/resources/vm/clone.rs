@@ -1,7 +1,7 @@
 //! Creates a VM from a snapshot of another VM.
 
 use corral_model::{
-    Job, ROOT_DEVICE, Resource as _, Role, Transaction, Vm, VmCommand, VmId, VmSnapshot, VmSnapshotId, World,
+    Job, ROOT_DEVICE, Resource as _, Role, Vm, VmCommand, VmId, VmSnapshot, VmSnapshotId, World,
 };
 use corral_planner::controller::copies::check_clone;
 use corral_responses as responses;
@@ -113,10 +113,10 @@ fn queue_clone(
     let parameters = &given.parameters.with_defaults(defaults.as_slice());
     let request = &Request { parameters, ..*given };
     let options = DeployOptions::like(source, root_mib);
-    let (id, mut vm, mut checks) = deploy::new_vm(request, source.account, options)?;
+    let (id, mut vm, checks) = deploy::new_vm(request, source.account, options)?;
     let snapshot = link(id, &mut vm)?;
     inherit(request, source, &mut vm);
-    add_security_groups(request, source, (id, &mut vm), &mut checks)?;
+    add_security_groups(request, source, (id, &mut vm))?;
     // A static address in the guest would collide with the source's, and nothing filters addresses on a LAN.
     let is_on_lan = world.lans_of(&vm).next().is_some();
     let mut change =
@@ -164,14 +164,13 @@ fn add_security_groups(
     request: &Request<'_>,
     source: &Vm,
     (id, vm): (VmId, &mut Vm),
-    checks: &mut Transaction,
 ) -> Result<(), ApiError> {
     let shared = request.shared_network()?;
     if vm.security_groups.is_empty() && vm.requested_nics(shared.zone, id).any(|nic| nic.network == shared.id)
     {
         let ids: Vec<_> = source.security_groups.iter().map(ToString::to_string).collect();
         let parameters = &Parameters::new(&[("securitygroupids".into(), ids.join(","))]);
-        vm.security_groups = security_group::for_vm(&Request { parameters, ..*request }, vm.account, checks)?;
+        vm.security_groups = security_group::for_vm(&Request { parameters, ..*request }, vm.account)?;
     }
     Ok(())
 }

@@ -7,6 +7,7 @@ use corral_model::{
     StorageNeeds, TemplateId, TemplateState, Transaction, Vm, VmCommand, VmId, World, ZoneId, path,
 };
 use corral_planner::Mib;
+use corral_planner::integrity::default_vm_name;
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -85,15 +86,13 @@ pub(super) fn new_vm(
 ) -> Result<(VmId, Vm, Transaction), ApiError> {
     let parameters = request.parameters;
     let id: VmId = Uuid::new_v4().into();
-    let name = match parameters.text("name")? {
-        Some(name) => check_vm_name(request, account, name)?.to_owned(),
-        None => format!("vm-{id}"),
-    };
+    let name = parameters.text("name")?.map_or_else(|| default_vm_name(id), Into::into);
+    check_host_name(&name).map_err(ApiError::parameter)?;
     let copied =
         request.world.templates.get(&chosen.template).filter(|_| parameters.flag("copyimagetags", false));
     let tags = copied.map(|template| template.notes.tags.clone());
-    let (nics, mut checks) = nic::for_deployment(request, account, id)?;
-    let security_groups = security_group::for_vm(request, account, &mut checks)?;
+    let (nics, checks) = nic::for_deployment(request, account, id)?;
+    let security_groups = security_group::for_vm(request, account)?;
     let image_notes = request.world.templates.get(&chosen.template).map(|template| &template.notes);
     let os = OsType::of_template(request.world, chosen.template);
     let vm = Vm {
@@ -331,27 +330,6 @@ pub(super) fn disk_mib(
         .with_hint("rootdisksize"));
     }
     Ok(asked_mib.unwrap_or_else(|| usual_mib.max(image_mib)))
-}
-
-/// Checks that `name` is a valid host name and that no other VM of the account uses it.
-pub(super) fn check_vm_name<'a>(
-    request: &Request<'_>,
-    account: AccountId,
-    name: &'a str,
-) -> Result<&'a str, ApiError> {
-    check_host_name(name).map_err(ApiError::parameter)?;
-    let has_it = |entry: &corral_model::VmEntry| {
-        let is_nameless = entry.status.as_ref().is_some_and(|place| place.nameless);
-        !is_nameless
-            && entry
-                .spec
-                .as_ref()
-                .is_some_and(|vm| vm.account == account && vm.name.eq_ignore_ascii_case(name))
-    };
-    if request.world.vms.values().any(has_it) {
-        return Err(ApiError::parameter(format_args!("a VM named {name} already exists")));
-    }
-    Ok(name)
 }
 
 /// Resolves the requested affinity groups, by ID or by name.

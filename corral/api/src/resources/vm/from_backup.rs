@@ -4,8 +4,7 @@
 //! pass the same checks.
 
 use corral_model::{
-    AccountId, Backup, Manifest, NetworkId, OfferingId, Resource as _, SavedNic, SavedVm, SshKey, TemplateId,
-    Transaction, Vm, VmId, World,
+    AccountId, Manifest, NetworkId, OfferingId, SavedNic, SavedVm, SshKey, TemplateId, Vm, VmId, World,
 };
 use corral_responses as responses;
 
@@ -19,6 +18,7 @@ use crate::context::request::Request;
 use crate::describe::{self, OsType};
 use crate::error::ApiError;
 use crate::parameters::Parameters;
+use crate::parameters::host_name::check_host_name;
 use crate::parameters::image_catalog::check_login_user;
 use crate::parameters::public_key::PublicKey;
 use crate::resources::{custom_size, offering, security_group, tag};
@@ -105,15 +105,15 @@ pub(crate) const COMMANDS: &[Command] = &[Command::change(
 type Pairs = Vec<(String, String)>;
 
 fn create(given: &Request<'_>) -> Result<Change, ApiError> {
-    let (world, (backup_id, backup), (zone, _)) = (given.world, given.backup("backupid")?, given.zone()?);
+    let (world, (backup_id, backup)) = (given.world, given.backup("backupid")?);
     given.check_zone()?;
     let (manifest, account) = (given.manifest(backup_id)?, given.owner_or(backup.account)?);
     given.check_restore_owner(backup, manifest, account)?;
     let saved = &manifest.vm;
     let mut defaults = [sizing(given, saved, account)?, networks(given, manifest, account)?].concat();
     if !given.parameters.is_set("name") {
-        deploy::check_vm_name(given, account, &saved.name)
-            .map_err(|it| it.with_advice("pass another name"))?;
+        check_host_name(&saved.name)
+            .map_err(|it| ApiError::parameter(it).with_advice("pass another name"))?;
         defaults.extend([
             ("name".into(), saved.name.clone()),
             ("displayname".into(), saved.display_name.clone()),
@@ -122,7 +122,7 @@ fn create(given: &Request<'_>) -> Result<Change, ApiError> {
     let parameters = &given.parameters.with_defaults(&defaults);
     let request = &Request { parameters, ..*given };
     let options = deploy::choose_without_template(request, account, root_mib(parameters, manifest)?)?;
-    let (id, mut vm, mut checks) = deploy::new_vm(request, account, options)?;
+    let (id, mut vm, checks) = deploy::new_vm(request, account, options)?;
     (vm.restoring_from, vm.uefi, vm.devices) = (Some(backup_id), saved.uefi, saved.devices);
     vm.hardware_profile = saved.hardware_profile.unwrap_or_default();
     if !given.parameters.is_set("serviceofferingid") {
@@ -136,11 +136,10 @@ fn create(given: &Request<'_>) -> Result<Change, ApiError> {
     vm.notes.settings.extend([OsType::of_template(world, saved.template.id).vm_setting(TemplateId::BLANK)]);
     let user = saved.login_user.as_deref().filter(|user| check_login_user(user).is_ok());
     vm.notes.settings.extend(user.map(|user| describe::login_user_entry(TemplateId::BLANK, user)));
-    add_security_groups(request, saved, (id, &mut vm), &mut checks)?;
+    add_security_groups(request, saved, (id, &mut vm))?;
     restore_macs(request, manifest, (id, &mut vm))?;
     // A static address in the guest would collide with the original's. `preserveip` is refused while the original exists.
     let may_collide = world.lans_of(&vm).next().is_some() && !parameters.flag("preserveip", false);
-    let checks = checks.check_exists(Backup::path(zone, backup_id));
     deploy::queue_deployment(request, id, &vm, checks, parameters.flag("startvm", !may_collide))
 }
 
@@ -307,7 +306,6 @@ fn add_security_groups(
     request: &Request<'_>,
     saved: &SavedVm,
     (id, vm): (VmId, &mut Vm),
-    checks: &mut Transaction,
 ) -> Result<(), ApiError> {
     let shared = request.shared_network()?;
     if !vm.security_groups.is_empty()
@@ -317,8 +315,8 @@ fn add_security_groups(
         return Ok(());
     }
     let parameters = &Parameters::new(&[("securitygroupnames".into(), saved.security_groups.join(","))]);
-    vm.security_groups = security_group::for_vm(&Request { parameters, ..*request }, vm.account, checks)
-        .map_err(|it| {
+    vm.security_groups =
+        security_group::for_vm(&Request { parameters, ..*request }, vm.account).map_err(|it| {
             it.with_advice("the backup names security groups, so create them, choose others, or omit them")
                 .with_hint("corralnosecuritygroups=true")
         })?;

@@ -17,6 +17,7 @@ use crate::context::{devices, hardware_profile, user_data};
 use crate::describe::{self, OsType};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
+use crate::parameters::host_name::check_host_name;
 use crate::resources::restart::{PendingRestart, RESTART};
 use crate::resources::{custom_size, recorded, security_group, volume};
 use crate::time::now_ms;
@@ -114,9 +115,9 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     vm.devices = devices::requested(request, kept)?;
     vm.hardware_profile = hardware_profile::requested(request)?.unwrap_or(vm.hardware_profile);
     recorded::store(&mut vm.notes, RECORDED, parameters)?;
-    let (mut checks, (zone, _)) = (Transaction::default(), request.zone()?);
+    let (zone, _) = request.zone()?;
     if parameters.has("securitygroupids") || parameters.has("securitygroupnames") {
-        vm.security_groups = security_group::for_vm(request, vm.account, &mut checks)?;
+        vm.security_groups = security_group::for_vm(request, vm.account)?;
         security_group::check_applicable(zone, id, &vm)?;
     }
     let name = parameters.text("name")?.filter(|name| *name != known.name);
@@ -128,12 +129,14 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         let may_run = vm.security_groups == known.security_groups
             && (vm.devices, vm.hardware_profile) == (known.devices, known.hardware_profile);
         let replace = if may_run { replace } else { replace_stopped };
-        checks.writes.extend(replace(request, id, known, &vm)?.writes);
-        return Ok(Change { transaction: checks, answer: answer(request, id, &vm) });
+        return Ok(Change {
+            transaction: replace(request, id, known, &vm)?,
+            answer: answer(request, id, &vm),
+        });
     };
-    vm.name = deploy::check_vm_name(request, vm.account, name)?.into();
-    checks.writes.extend(replace_stopped(request, id, known, &vm)?.writes);
-    let named = checks.create(path::name(zone, vm.account, &vm.name), &id);
+    check_host_name(name).map_err(ApiError::parameter)?;
+    vm.name = name.into();
+    let named = replace_stopped(request, id, known, &vm)?.create(path::name(zone, vm.account, &vm.name), &id);
     let place = request.world.vms.status(id);
     let transaction = match place.filter(|place| place.nameless) {
         // The old name was released and may now belong to another VM.

@@ -200,8 +200,7 @@ pub(crate) fn add(
     transaction: Transaction,
 ) -> Result<Change, ApiError> {
     let (id, (zone, _)): (VolumeId, _) = (Uuid::new_v4().into(), request.zone()?);
-    let transaction =
-        transaction.check_exists(path::account(spec.account)).create(VolumeSpec::path(zone, id), &spec);
+    let transaction = transaction.create(VolumeSpec::path(zone, id), &spec);
     let doing = match spec.origin {
         VolumeOrigin::Upload(_) => "uploading",
         VolumeOrigin::Backup(_) => "restoring",

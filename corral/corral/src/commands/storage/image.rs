@@ -122,9 +122,10 @@ pub(super) fn await_download(client: &Client, mut image: Row<Template>) -> Resul
 }
 
 /// Removes an image. Another account's image must be given by ID.
-pub(crate) fn remove(client: &Client, name: &str) -> Result<(), Failure> {
+pub(crate) fn remove(client: &Client, name: &str, force: bool) -> Result<(), Failure> {
     let image = resolve(client, name, |_| false)?;
-    client.wait("deleteTemplate", &[("id", &image.id)])?;
+    // Release 0.1.5 has the opposite default.
+    client.wait("deleteTemplate", &[("id", &image.id), ("forced", &force.to_string())])?;
     say!("{name}  gone");
     Ok(())
 }

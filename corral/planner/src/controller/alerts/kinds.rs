@@ -48,6 +48,7 @@ pub(super) const MEMORY_RESERVE_LOW: Kind = kind("memory-reserve-low", 0, Warnin
 pub(super) const STATE_WENT_BACK: Kind = kind("state-went-back", 14, Warning, 0, 0);
 pub(super) const FINDINGS_UNDECIDED: Kind = kind("findings-undecided", 14, Warning, 30, 5);
 pub(super) const RULES_UNCONFIRMED: Kind = kind("rules-unconfirmed", 14, Warning, 30, 5);
+pub(super) const RECORDS_CONFLICT: Kind = kind("records-conflict", 14, Warning, 60, 5);
 pub(super) const RELEASE_OUTDATED: Kind = kind("release-outdated", 14, Warning, 60, 30);
 pub(super) const UPGRADE_UNFINISHED: Kind = kind("upgrade-unfinished", 14, Warning, 600, 0);
 pub(super) const CLOCK_WRONG: Kind = kind("clock-wrong", 7, Warning, 15, 15);
@@ -130,6 +131,7 @@ pub const KINDS: &[&Kind] = &[
     &UPLINK_DOWN,
     &GATEWAY_CUT_OFF,
     &ADDRESS_CONFLICT,
+    &RECORDS_CONFLICT,
     &BACKUP_FAILED,
     &BACKUP_OVERDUE,
     &RESTORE_TEST_FAILED,

@@ -11,6 +11,7 @@ mod balancers;
 mod clocks;
 mod dependencies;
 mod hosts;
+mod integrity;
 mod kinds;
 mod lifecycle;
 mod networks;
@@ -72,6 +73,7 @@ const DETECTORS: &[fn(&mut Scan<'_>)] = &[
     dependencies::hosts,
     networks::cut_off_gateways,
     networks::address_conflicts,
+    integrity::violations,
     backups::repositories,
     backups::vms,
 ];
