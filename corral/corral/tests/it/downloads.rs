@@ -71,7 +71,7 @@ fn root_volume_of_another_accounts_template_is_extractable_only_if_allowed_even_
             _ => ada.refused(&extract, 531, "not extractable"),
         };
         check();
-        admin.send(&format!("deleteTemplate id={template}"));
+        admin.send(&format!("deleteTemplate id={template} forced=true"));
         check();
     }
 }

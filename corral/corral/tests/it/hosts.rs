@@ -573,7 +573,7 @@ fn storage_host_is_retired_without_losing_a_snapshot_or_an_image() {
     assert!(cloud.line_err(&format!("pool rm {pool}")).contains("snapshot old"));
     cloud.line_ok("snapshot rm old");
     assert!(cloud.line_err(&format!("pool rm {pool}")).contains("only copy of these images: made."));
-    for line in ["snapshot create carrier new", "snapshot to-image new remade", "image rm made"] {
+    for line in ["snapshot create carrier new", "snapshot to-image new remade", "image rm made --force"] {
         cloud.line_ok(line);
     }
     assert!(cloud.line_ok("image ls --all").contains("storage"));
