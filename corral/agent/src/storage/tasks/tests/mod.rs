@@ -245,11 +245,10 @@ async fn storage_host_exports_a_disk_only_if_it_exists_and_no_task_locks_it() {
     let (disk, missing) = (filled_disk(&pool, 4).await, pool.new_disk());
     let share = pool.assign(Task::Share(Original::Disk(disk))).await;
     pool.finish(share).await.unwrap();
-    let url = pool.request(disk, 1, true).await;
+    pool.request(disk, 1, true).await;
     assert_eq!(eventually("the grant", async || pool.state(disk, 1).await).await, VolumeState::Closed);
     pool.withdraw(share).await;
-    pool.grant(disk, 1, true).await;
-    qemu_io(&url, "read -P 7 0 4M");
+    qemu_io(&pool.grant(disk, 1, true).await, "read -P 7 0 4M");
 
     // These tasks wait for the writer.
     let grow = pool.assign(Task::Grow { disk, size_mib: 32, guest: None }).await;

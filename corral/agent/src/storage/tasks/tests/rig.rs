@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 pub(super) use zabra_testkit::eventually_async as eventually;
 
-use crate::storage::backends::export_names::volume_name;
+use crate::storage::backends::export_names::{volume_name, with_token};
 use crate::{Agent, Drivers, Exports, HostSetup, PoolAgent, PoolSetup, StorageTools};
 
 pub(super) const ZONE: ZoneId = ZoneId::from_bytes([0xee; 16]);
@@ -352,8 +352,8 @@ impl Site {
         outcome
     }
 
-    /// Asks a storage host to let `epoch` write to a disk, or to close the disk. Returns the export's URL.
-    pub(super) async fn request(&self, disk: Disk, epoch: u64, is_open: bool) -> String {
+    /// Asks a storage host to let `epoch` write to a disk, or to close the disk.
+    pub(super) async fn request(&self, disk: Disk, epoch: u64, is_open: bool) -> WriteGrant {
         let promise =
             WriteGrant { epoch: Epoch(epoch), host: is_open.then_some(HostId::from_bytes([9; 16])) };
         let volume = VolumePlan {
@@ -366,7 +366,7 @@ impl Site {
             write_back: None,
         };
         self.edit(|plan| plan.volumes.extend([(disk.id, volume)])).await;
-        format!("nbd://{}/{}", self.settings.address.unwrap(), volume_name(disk.id, promise))
+        promise
     }
 
     /// Returns the state that a storage host reports for a disk's grant of `epoch`.
@@ -376,16 +376,19 @@ impl Site {
         (report.promise.epoch == Epoch(epoch)).then(|| report.state.clone())
     }
 
-    /// Like [`request`](Self::request), but waits until the storage host has complied.
+    /// Like [`request`](Self::request), but waits until the storage host has complied. Returns the export's URL.
     pub(super) async fn grant(&self, disk: Disk, epoch: u64, is_open: bool) -> String {
-        let url = self.request(disk, epoch, is_open).await;
+        let grant = self.request(disk, epoch, is_open).await;
         let wanted = if is_open { VolumeState::Open } else { VolumeState::Closed };
         let is_settled = |state: &VolumeState| *state == wanted || matches!(state, VolumeState::Failed(_));
         assert_eq!(
             eventually("the grant", async || self.state(disk, epoch).await.filter(is_settled)).await,
             wanted
         );
-        url
+        let (pool, name) = (disk.location.pool().unwrap(), volume_name(disk.id, grant));
+        let excerpt = self.store.read(grant.host.map(|host| path::excerpt(ZONE, host, pool))).await.unwrap();
+        let token = excerpt.pools.status(pool).and_then(|report| report.tokens.get(&name));
+        format!("nbd://{}/{}", self.settings.address.unwrap(), with_token(&name, token.map(String::as_str)))
     }
 }
 

@@ -92,6 +92,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let disks = Disks::open_volumes(directory.path(), crate::storage::simulated::TOOLS.disks).unwrap();
         let (disk, template) = (DiskId::from_bytes([1; 16]), TemplateId::from_bytes([2; 16]));
+        std::fs::write(disks.image(template), "").unwrap();
         disks.create(disk, template, 8).await.unwrap();
         disks.erase(disk).unwrap();
         disks.mark_deleted(disk);

@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use crate::storage::backups::repository::manifest::tests::FORMAT_1;
 use crate::storage::backups::repository::{fetch, run};
 use crate::storage::work::context::TaskContext;
 use crate::storage::work::progress::Progress;
-use crate::storage::{Disks, StorageTools, simulated, simulated_image};
+use crate::storage::{Disks, SimulatedGuests, StorageTools, simulated, simulated_image};
 
 /// A repository of format 1. Its key takes almost no time to derive.
 pub(super) const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/backup_repository");
@@ -168,7 +169,7 @@ impl Cloud {
             store: self.store.clone(),
             disks: self.disks.clone(),
             server: None,
-            guests: None,
+            guests: Some(Arc::new(SimulatedGuests::new(self.disks.clone()))),
             ceph: CephPools::new(host, None),
             open_pool: self.tools.tasks.open_pool,
             programs: self.programs.clone(),
