@@ -44,7 +44,7 @@ impl Call {
     fn plan(&self, cache: &Cloud) -> Result<Planned, String> {
         let change = Change { transaction: cache.plan(self.0, &self.1)?, answer: Answer::default() };
         let acting = summary::acting(self.0, caller(Role::Admin), &Parameters::new(&self.1));
-        complete(&acting, &cache.world, change).map_err(|error| error.text)
+        complete(&acting, None, &cache.world, change).map_err(|error| error.text)
     }
 }
 

@@ -98,6 +98,7 @@ pub(super) fn read<'w>(
         kept_uefi: _,
         members: _,
         peers: _,
+        restored_networks: _,
         quota_turns: _,
         surveys: _,
         tunnels: _,

@@ -1,7 +1,7 @@
 //! Creates a VM from a snapshot of another VM.
 
 use corral_model::{
-    Job, ROOT_DEVICE, Resource as _, Role, Vm, VmCommand, VmId, VmSnapshot, VmSnapshotId, World,
+    Job, ROOT_DEVICE, Resource as _, Role, Transaction, Vm, VmCommand, VmId, VmSnapshot, VmSnapshotId, World,
 };
 use corral_planner::controller::copies::check_clone;
 use corral_responses as responses;
