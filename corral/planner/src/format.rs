@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use corral_model::{Cloud, HostId, Member, PoolId, Resource as _, StateFormat, Transaction, World, path};
 
 use crate::encryption::connected;
+use crate::quorum::Hosts;
 
 /// The releases that cannot run beside this one, for messages.
 pub const TOO_OLD: &str = "Corral before 0.1.5";
@@ -67,22 +68,18 @@ pub fn awaited_hosts(world: &World) -> Vec<String> {
             .spec(id)
             .is_some_and(|it| it.layout >= Cloud::LAYOUT && sessions.all(|own| it.session == Some(own)))
     };
-    let voters: Vec<_> = world
-        .quorum()
-        .iter()
-        .flat_map(|it| it.voters.iter().chain(&it.joining))
-        .map(|it| it.address)
-        .collect();
-    let is_voter = |member: &Member| member.address.is_some_and(|address| voters.contains(&address));
-    // A removed host leaves its `Member` behind.
-    let members = world.members.specs().filter(|(id, member)| world.members[id].alive || is_voter(member));
+    let processes = Hosts::of(world);
+    let voters = world.quorum().into_iter().flat_map(|it| it.voters.iter().chain(&it.joining));
+    // A removed host leaves its `Member` behind, and stays a voter until a spare host replaces it.
+    let voters: Vec<_> = voters.map(|it| it.address).filter(|&it| !processes.is_removed(it)).collect();
+    let is_voter = |id: HostId| voters.iter().any(|&voter| processes.at(voter).is_some_and(|it| it.id == id));
+    let members = world.members.specs().filter(|&(id, _)| world.members[&id].alive || is_voter(id));
     let pools = world.pools.specs().filter(|&(id, _)| !world.is_ceph(id));
     let names: BTreeMap<_, _> = (members.map(|(id, it)| (id, &it.name)))
         .chain(pools.map(|(id, it)| (HostId::from_bytes(*id.as_bytes()), &it.name)))
         .chain(world.hosts.specs().map(|(id, it)| (id, &it.name)))
         .collect();
-    let unknown =
-        voters.iter().filter(|&&voter| world.members.specs().all(|(_, it)| it.address != Some(voter)));
+    let unknown = voters.iter().filter(|&&voter| processes.at(voter).is_none());
     let old = names.into_iter().filter(|&(id, _)| !is_upgraded(id)).map(|(_, name)| name.clone());
     old.chain(unknown.map(|voter| format!("the voter at {voter}"))).collect()
 }
@@ -104,7 +101,7 @@ pub fn complete_upgrade(world: &World) -> Option<Transaction> {
 mod tests {
     use alloc::string::ToString as _;
 
-    use corral_model::{Host, Write, ZoneId};
+    use corral_model::{Host, Quorum, Voter, VoterFacts, Write, ZoneId};
     use serde_json::{Value, json};
 
     use super::*;
@@ -189,6 +186,24 @@ mod tests {
         for world in [at_format_5(Some((6, 7)), &roles()), at_format_5(Some((6, 6)), &[]), removed] {
             assert!(crate::quota::written_by(&complete_upgrade(&world).unwrap()).is_upgrade_complete());
         }
+    }
+
+    #[test]
+    fn reinstalled_and_removed_voters_allow_format_6() {
+        let address = "10.0.0.1:2888".parse().unwrap();
+        let voter = |layout| {
+            let voting = Some(VoterFacts { is_agent: true, ..VoterFacts::default() });
+            let (name, address) = (format!("format {layout}"), Some(address));
+            json!(Member { name, layout, session: Some(7), address, voting, ..Member::default() })
+        };
+        let mut world = at_format_5(Some((6, 7)), &roles());
+        let quorum = Quorum { voters: [Voter { id: 1, address, is_up: true }].into(), ..Quorum::default() };
+        put(&mut world, &Quorum::path(ZONE, ZONE), &json!(quorum));
+        assert_eq!(awaited_hosts(&world), ["the voter at 10.0.0.1:2888"]);
+        put(&mut world, &Member::path(ZONE, HostId::from_bytes([0; 16])), &voter(5));
+        assert_eq!(awaited_hosts(&world), [""; 0]);
+        put(&mut world, &Member::path(ZONE, HOST), &voter(6));
+        assert_eq!(awaited_hosts(&world), [""; 0]);
     }
 
     #[test]

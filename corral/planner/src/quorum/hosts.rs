@@ -10,20 +10,20 @@ use crate::encryption::stage;
 
 /// A `corral up` process.
 #[derive(Clone, Copy)]
-pub(super) struct Process<'a> {
-    pub(super) id: HostId,
+pub(crate) struct Process<'a> {
+    pub(crate) id: HostId,
     pub(super) member: &'a Member,
     pub(super) is_connected: bool,
 }
 
 /// The processes of a cloud, by address.
-pub(super) struct Hosts<'a> {
+pub(crate) struct Hosts<'a> {
     world: &'a World,
     by_address: BTreeMap<SocketAddr, Process<'a>>,
 }
 
 impl<'a> Hosts<'a> {
-    pub(super) fn of(world: &'a World) -> Self {
+    pub(crate) fn of(world: &'a World) -> Self {
         let mut by_address: BTreeMap<SocketAddr, Process<'a>> = BTreeMap::new();
         // A host that was installed again has the address of its earlier self, whose record remains.
         let rank = |process: &Process<'_>| (process.is_connected, world.hosts.spec(process.id).is_some());
@@ -40,7 +40,7 @@ impl<'a> Hosts<'a> {
         Self { world, by_address }
     }
 
-    pub(super) fn at(&self, address: SocketAddr) -> Option<Process<'a>> {
+    pub(crate) fn at(&self, address: SocketAddr) -> Option<Process<'a>> {
         self.by_address.get(&address).copied()
     }
 
@@ -50,7 +50,7 @@ impl<'a> Hosts<'a> {
     }
 
     /// Returns whether an operator has removed the host at `address`.
-    pub(super) fn is_removed(&self, address: SocketAddr) -> bool {
+    pub(crate) fn is_removed(&self, address: SocketAddr) -> bool {
         self.at(address).is_some_and(|process| {
             !process.is_connected
                 && process.member.voting.is_some_and(|facts| facts.is_agent)

@@ -12,6 +12,7 @@ use core::net::SocketAddr;
 
 use corral_model::{Quorum, Roster};
 
+pub(crate) use self::hosts::Hosts;
 pub use self::keeper::{JOINING_IDS, Keeper, VoterStep};
 pub use self::status::{Status, VoterState, VoterStatus};
 
