@@ -73,13 +73,14 @@ pub struct Suspension<'w> {
 }
 
 impl World {
-    /// Returns the user whose API keys the command line on the hosts uses: the earliest root administrator who has any.
+    /// Returns the user whose API keys the command line on the hosts uses: the earliest root administrator who has any, or
+    /// else the earliest one, so that a restore always leaves one administrator a way in.
     pub fn command_line_user(&self) -> Option<(UserId, &Versioned<User>)> {
         let is_admin = |it: &Versioned<Account>| it.role == Role::Admin && !it.is_read_only;
         let users = self.users.specs();
         users
-            .filter(|(_, user)| user.keys.is_some() && self.accounts.get(&user.account).is_some_and(is_admin))
-            .min_by_key(|(_, user)| user.created_ms)
+            .filter(|(_, user)| self.accounts.get(&user.account).is_some_and(is_admin))
+            .min_by_key(|(_, user)| (user.keys.is_none(), user.created_ms))
     }
 
     /// Returns the transactions that must follow the restore of this state, before the API serves it. They only set and
@@ -150,10 +151,12 @@ struct Step<'w> {
 
 impl Step<'_> {
     /// Returns `None` if the replaced state `grants` the access too, and otherwise whether it is known to be revoked.
-    fn doubt(&self, grants: impl FnOnce(&World) -> bool) -> Option<bool> {
+    ///
+    /// Access that an earlier restore has only suspended is not revoked. The flag tells `grants` to count it too.
+    fn doubt(&self, grants: impl Fn(&World, bool) -> bool) -> Option<bool> {
         match self.replaced {
-            Some(replaced) if grants(replaced) => None,
-            replaced => Some(replaced.is_some()),
+            Some(replaced) if grants(replaced, false) => None,
+            replaced => Some(replaced.is_some_and(|it| !grants(it, true))),
         }
     }
 
@@ -163,8 +166,11 @@ impl Step<'_> {
 }
 
 /// Returns everything that decides whether and how a user gets in. The secret key changes only with the API key.
-fn access_of(world: &World, id: UserId) -> Option<impl PartialEq + use<>> {
-    let user = world.users.get(&id)?;
+fn access_of(world: &World, id: UserId, with_undecided: bool) -> Option<impl PartialEq + use<>> {
+    let mut user = world.users.get(&id)?.record.clone();
+    if with_undecided && user.suspension().is_some_and(|it| !it.is_revoked) {
+        user.readmit(true);
+    }
     let account = world.accounts.get(&user.account)?;
     let key = user.keys.as_ref().map(|keys| keys.api_key.clone());
     let rights = (user.account, account.domain, account.role, account.is_read_only, account.standing);
@@ -186,7 +192,9 @@ impl SuspendAccess<User> for Step<'_> {
                 (user.standing, user.suspended) = (AccessState::Enabled, None);
             } else if reopened == Some(user.account) {
                 suspend_user(&mut user, true);
-            } else if let Some(is_revoked) = self.doubt(|it| access_of(it, id) == access_of(world, id)) {
+            } else if let Some(is_revoked) = self.doubt(|it, with_undecided| {
+                access_of(it, id, with_undecided) == access_of(world, id, with_undecided)
+            }) {
                 suspend_user(&mut user, is_revoked);
             }
             self.set(path::user(id), known, &user);
@@ -229,8 +237,11 @@ impl SuspendAccess<Account> for Step<'_> {
             project.members = staying;
             let suspended =
                 project.suspended.get_or_insert(Suspended { saved: Vec::new(), is_revoked: false });
+            let undecided = self.replaced.and_then(|it| it.project(id)?.suspended.as_ref()?.undecided());
+            let were_undecided =
+                undecided.is_some_and(|members| leaving.iter().all(|it| members.contains(it)));
+            suspended.is_revoked |= self.replaced.is_some() && !were_undecided;
             suspended.saved.extend(leaving);
-            suspended.is_revoked |= self.replaced.is_some();
             self.transactions.push(transaction.set(path::account(id), known, &account));
         }
     }
@@ -239,8 +250,14 @@ impl SuspendAccess<Account> for Step<'_> {
 impl SuspendAccess<KeyPair> for Step<'_> {
     fn suspend_access(&mut self) {
         for (id, known) in self.world.key_pairs.specs().filter(|(_, it)| it.suspended.is_none()) {
-            let is_same = |it: &Versioned<KeyPair>| it.public_key == known.public_key;
-            if let Some(is_revoked) = self.doubt(|it| it.key_pairs.get(&id).is_some_and(is_same)) {
+            let grants = |replaced: &World, with_undecided: bool| {
+                replaced.key_pairs.get(&id).is_some_and(|it| {
+                    let saved =
+                        it.suspended.as_ref().and_then(Suspended::undecided).filter(|_| with_undecided);
+                    *saved.unwrap_or(&it.public_key) == known.public_key
+                })
+            };
+            if let Some(is_revoked) = self.doubt(grants) {
                 let mut pair = known.record.clone();
                 pair.suspended = Some(Suspended { saved: take(&mut pair.public_key), is_revoked });
                 self.set(path::key_pair(id), known, &pair);
@@ -252,8 +269,13 @@ impl SuspendAccess<KeyPair> for Step<'_> {
 impl SuspendAccess<Webhook> for Step<'_> {
     fn suspend_access(&mut self) {
         for (id, known) in self.world.webhooks.specs().filter(|(_, it)| it.suspension().is_none()) {
-            let is_same = |it: &Versioned<Webhook>| it.url == known.url && it.key == known.key;
-            if let Some(is_revoked) = self.doubt(|it| it.webhooks.get(&id).is_some_and(is_same)) {
+            let grants = |replaced: &World, with_undecided: bool| {
+                replaced.webhooks.get(&id).is_some_and(|it| {
+                    let saved = it.suspension().and_then(Suspended::undecided).filter(|_| with_undecided);
+                    *saved.unwrap_or(&it.url) == known.url && it.key == known.key
+                })
+            };
+            if let Some(is_revoked) = self.doubt(grants) {
                 let mut webhook = known.record.clone();
                 webhook.suspended = Some(Suspended { saved: take(&mut webhook.url), is_revoked });
                 self.set(Webhook::path(self.zone, id), known, &webhook);
@@ -269,8 +291,13 @@ impl SuspendAccess<SettingValues> for Step<'_> {
         let mut record = known.record.clone();
         for name in secret_settings().map(|it| it.name) {
             let Some(value) = known.values.get(name).filter(|value| !value.is_empty()) else { continue };
-            let is_same = |it: &Versioned<SettingValues>| it.values.get(name) == Some(value);
-            if let Some(is_revoked) = self.doubt(|it| it.settings.get(&id).is_some_and(is_same)) {
+            let grants = |replaced: &World, with_undecided: bool| {
+                replaced.settings.get(&id).is_some_and(|it| {
+                    let saved = it.suspension(name).filter(|it| with_undecided && !it.is_revoked);
+                    it.values.get(name) == Some(value) || saved.is_some_and(|it| it.saved == value)
+                })
+            };
+            if let Some(is_revoked) = self.doubt(grants) {
                 record.suspend(name, is_revoked);
             }
         }
@@ -339,6 +366,27 @@ mod tests {
             assert_eq!(world.users[&ADMIN].keys.as_ref().unwrap().api_key, "new");
             assert_eq!(world.users[&COLLEAGUE].keys.is_some(), is_spared);
         }
+    }
+
+    #[test]
+    fn second_restore_takes_no_suspension_for_a_revocation() {
+        let mut first = restore(state("enabled"), None);
+        let is_revoked = |replaced: &World| {
+            restore(state("enabled"), Some(replaced)).users[&COLLEAGUE].suspension().unwrap().is_revoked
+        };
+        assert!(!is_revoked(&first));
+        first.apply_znode(&path::user(COLLEAGUE), None).unwrap();
+        assert!(is_revoked(&first));
+    }
+
+    #[test]
+    fn administrator_without_keys_gets_the_new_ones() {
+        let mut world = state("enabled");
+        for id in [ADMIN, COLLEAGUE] {
+            let user = json!(User { keys: None, ..world.users[&id].record.clone() }).to_string();
+            world.apply_znode(&path::user(id), Some((user.as_bytes(), 1))).unwrap();
+        }
+        assert_eq!(restore(world, None).users[&ADMIN].keys.as_ref().unwrap().api_key, "new");
     }
 
     #[test]

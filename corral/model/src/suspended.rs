@@ -12,3 +12,10 @@ pub struct Suspended<T> {
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_revoked: bool,
 }
+
+impl<T> Suspended<T> {
+    /// Returns the saved access, unless it is known to be revoked.
+    pub fn undecided(&self) -> Option<&T> {
+        (!self.is_revoked).then_some(&self.saved)
+    }
+}
