@@ -12,8 +12,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use corral_model::{AccountId, DomainId, JobId, LogEntry, Receipt, Transaction, World, Write, path};
-use corral_planner::protection;
 use corral_planner::integrity::{Admission, has_passed};
+use corral_planner::protection;
 use corral_planner::quota::{self, Refusal};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
@@ -127,7 +127,12 @@ impl Change {
 
 /// Adds the events of a command to its change, and checks the change against unique keys, references, quotas
 /// and suspended projects.
-pub(crate) fn complete(acting: &Acting, session: Option<&str>, world: &World, change: Change) -> Result<Planned, ApiError> {
+pub(crate) fn complete(
+    acting: &Acting,
+    session: Option<&str>,
+    world: &World,
+    change: Change,
+) -> Result<Planned, ApiError> {
     // This guards against a command that is wrongly declared to only read.
     if acting.caller.is_read_only {
         return Err(ApiError::denied("your account is read-only"));

@@ -4,6 +4,7 @@ use corral_model::{
     AccessState, Failure, JobId, Restore, Transaction, VmCommand, VmId, VmState, World, path,
 };
 use corral_planner::controller::check_expunge;
+use corral_planner::integrity::holds_macs;
 use corral_responses as responses;
 
 use super::deploy;
@@ -289,7 +290,19 @@ fn revoke_ipv6_rules(world: &World, vm: VmId, transaction: Transaction) -> Trans
 /// instead of a job ID.
 fn recover<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
-        let plan = |world: &World| job(&Request::new(api, world, caller, parameters), VmCommand::Recover);
+        let plan = |world: &World| {
+            let request = &Request::new(api, world, caller, parameters);
+            let (id, vm) = request.vm("id")?;
+            // Another VM can take the address until the job has run.
+            let has_lost_macs = !holds_macs(world.vms.status(id).map(|it| &it.record));
+            if has_lost_macs && vm.nics.iter().any(|nic| nic.mac.is_some()) {
+                return Err(ApiError::parameter(format_args!(
+                    "the VM {} gave up its MAC address when its deployment failed; create it again",
+                    vm.name
+                )));
+            }
+            job(request, VmCommand::Recover)
+        };
         let begun = api.change(plan).await?;
         let id: Option<JobId> = begun.field("jobid").as_str().and_then(|id| id.parse().ok());
         let id = id.expect("the response should contain a job ID");

@@ -1,11 +1,11 @@
 //! Commands that change the settings of an existing VM.
 
 use corral_model::{
-    EventKind, Offering, OfferingId, Size, Sizing, Transaction, Versioned, VirtualDevices, Vm, VmAllocation,
-    VmId, VmState, VolumeCommand, VolumeId, path,
+    EventKind, Job, Offering, OfferingId, Size, Sizing, Transaction, Versioned, VirtualDevices, Vm,
+    VmAllocation, VmId, VmState, VolumeCommand, VolumeId, path,
 };
 use corral_planner::Mib;
-use corral_planner::controller::check_resize;
+use corral_planner::controller::{check_resize, record_resize};
 use corral_responses as responses;
 
 use super::deploy;
@@ -221,12 +221,7 @@ fn resized(request: &Request<'_>) -> Result<Vm, ApiError> {
     vm.disk_rates = offering.disk_rates;
     vm.network_rate = offering.network_rate;
     check_resize(request.world, request.vm("id")?.0, &vm, now_ms()).map_err(ApiError::no_capacity)?;
-    let text = if custom.is_some() {
-        format!("its size is now {} vCPU and {}", size.cpus, Mib(size.memory_mib.into()))
-    } else {
-        format!("its offering is now {}", offering.name)
-    };
-    add_event(request, &mut vm, EventKind::Scaled, &text);
+    record_resize(request.world, &mut vm, request.user_name(), now_ms());
     Ok(vm)
 }
 
@@ -254,6 +249,15 @@ pub(super) fn replace_stopped(
     known: &Versioned<Vm>,
     vm: &Vm,
 ) -> Result<Transaction, ApiError> {
+    // That job would overwrite the change, or find no host for it.
+    let is_restarting =
+        |job: &Job| job.restart.is_some() && job.outcome.is_none() && job.target.id() == Some(id);
+    if request.world.jobs.values().any(|job| is_restarting(job)) {
+        return Err(ApiError::parameter(format_args!(
+            "the VM {} is being changed; wait for that job to end",
+            known.name
+        )));
+    }
     let state = VmState::of(request.world, id);
     let place = request.world.vms.status(id);
     match place.filter(|_| state == VmState::Stopped) {
