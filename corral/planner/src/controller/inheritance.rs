@@ -2,10 +2,13 @@
 
 use alloc::collections::BTreeMap;
 
-use corral_model::{NetworkId, Resource as _, RestoredNetwork, Transaction, World};
+use corral_model::{Epoch, NetworkCounters, NetworkId, Resource as _, RestoredNetwork, Transaction, World};
 use uuid::Uuid;
 
 use super::round::Round;
+
+/// The number of gateway epochs that a restore skips, because absent hosts may run gateways that have them.
+const SKIPPED_EPOCHS: u64 = 1 << 16;
 
 /// Gives each network a [`RestoredNetwork`] for the restore that this round notices.
 pub(super) fn note(round: &mut Round<'_>) {
@@ -15,6 +18,11 @@ pub(super) fn note(round: &mut Round<'_>) {
         if world.public_addresses.status(id).is_some() {
             addresses.entry(spec.network).or_default().insert(id.into(), spec.version);
         }
+    }
+    if let Some(stored) = world.network_counters.get(&zone).filter(|_| !round.is_excluded(zone)) {
+        let raised = NetworkCounters { epoch: Epoch(stored.epoch.0 + SKIPPED_EPOCHS), ..stored.record };
+        round.push(Transaction::default().set(NetworkCounters::path(zone, zone), stored, &raised));
+        round.end_decision_about(zone);
     }
     let gone = world.restored_networks.keys().filter(|id| !world.nets.contains_key(id));
     for &id in world.nets.keys().chain(gone) {

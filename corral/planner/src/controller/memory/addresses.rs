@@ -4,8 +4,9 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use corral_model::{
-    AccountId, Endpoint, EndpointOwner, Epoch, GatewayAddress, Lease, NetworkId, Notes, PublicAddress,
-    PublicAddressId, RememberedNetwork, Resource as _, Rule, RuleAction, Transaction, VmId, path,
+    AccountId, Endpoint, EndpointOwner, Epoch, GatewayAddress, Lease, NetworkId, NetworkSpec, Notes,
+    PublicAddress, PublicAddressId, RememberedNetwork, Resource as _, Rule, RuleAction, Transaction, VmId,
+    path,
 };
 
 use super::{Follower, instances, kept, report, running, unfollowed};
@@ -179,11 +180,24 @@ impl<'w> Follower<'_, 'w> {
                 }
             }
             EndpointOwner::Gateway(_) if network == self.round.shared_network() => {
-                self.drop_public_address(lease);
+                if !self.drop_public_address(lease) {
+                    self.withdraw_shared_gateway(lease);
+                }
             }
             EndpointOwner::Gateway(_) | EndpointOwner::Host(_) => {}
         }
         false
+    }
+
+    /// Frees the inner address of the shared network's gateway. The network planner places another gateway if one is needed.
+    fn withdraw_shared_gateway(&mut self, lease: Lease) {
+        let shared = self.round.shared_network();
+        let Some(stored) = self.world.nets.status(shared) else { return };
+        let mut after = stored.record.clone();
+        let Some(gateway) = after.gateway.take_if(|it| it.inner == lease) else { return };
+        let withdrawn = self.withdraw(shared, gateway, &mut after);
+        let freed = nic::release(self.round, withdrawn, shared, lease);
+        self.round.push(freed.set(NetworkSpec::status_path(self.round.zone, shared), stored, &after));
     }
 
     /// Takes an address from a VM that has given it up since the backup. The VM's NIC gets another one.

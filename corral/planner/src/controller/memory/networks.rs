@@ -4,8 +4,8 @@ use alloc::string::ToString as _;
 use alloc::vec::Vec;
 
 use corral_model::{
-    Endpoint, EndpointOwner, Ipv6Subnet, Lease, NetworkAllocation, NetworkCounters, NetworkId, NetworkSpec,
-    RememberedNetwork, Resource as _, Transaction,
+    Endpoint, EndpointOwner, Gateway, Ipv6Subnet, Lease, NetworkAllocation, NetworkCounters, NetworkId,
+    NetworkSpec, RememberedNetwork, Resource as _, Transaction,
 };
 
 use super::{Follower, running};
@@ -84,6 +84,20 @@ impl Follower<'_, '_> {
         true
     }
 
+    /// Takes a gateway from its host's plan.
+    pub(super) fn withdraw(
+        &mut self,
+        id: NetworkId,
+        gateway: Gateway,
+        after: &mut NetworkAllocation,
+    ) -> Transaction {
+        after.previous_gateways.insert(gateway.host, gateway.epoch);
+        self.round.change_host(Transaction::default(), gateway.host, |plan| {
+            plan.network.gateways.remove(&id);
+            plan.network.serial += 1;
+        })
+    }
+
     /// Records the network's VXLAN identifier and its latest gateway. The network planner adds the rest.
     fn follow_allocation(&mut self, id: NetworkId, known: &RememberedNetwork) {
         let (world, stored) = (self.world, self.world.nets.status(id));
@@ -112,13 +126,13 @@ impl Follower<'_, '_> {
             None => id != self.round.shared_network(),
         });
         let mut all = Transaction::default();
-        if let Some(gateway) = newer.filter(|it| world.hosts.contains_key(&it.host)) {
+        // The epoch is part of the gateway's MAC address, so no two gateways may share one.
+        let is_unique = |new: &Gateway| {
+            world.nets.statuses().all(|(_, it)| it.gateway.is_none_or(|it| it.epoch != new.epoch))
+        };
+        if let Some(gateway) = newer.filter(|it| world.hosts.contains_key(&it.host) && is_unique(it)) {
             if let Some(old) = before.filter(|old| old.host != gateway.host) {
-                after.previous_gateways.insert(old.host, old.epoch);
-                all = self.round.change_host(all, old.host, |plan| {
-                    plan.network.gateways.remove(&id);
-                    plan.network.serial += 1;
-                });
+                all = self.withdraw(id, old, &mut after);
             }
             after.gateway = Some(gateway);
             let endpoint = Endpoint::new(EndpointOwner::Gateway(id), Some(gateway.host), gateway.epoch);

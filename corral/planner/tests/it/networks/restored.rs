@@ -262,10 +262,9 @@ fn unknown_network_keeps_its_gateway_addresses_and_rules() {
 
         cloud.restore_keeping_guests(absent);
         if !absent.is_empty() {
-            let mut tables = cloud
-                .hosts
-                .values()
-                .flat_map(|it| it.networking.kernel.tables.iter().filter(|it| *it.0 != SHARED));
+            let mut tables = cloud.hosts.values().flat_map(|it| {
+                it.networking.kernel.tables.iter().filter(|it| *it.0 != SHARED && !it.1.is_empty())
+            });
             assert!(tables.all(|(_, table)| {
                 table.get(&Lease([10, 1, 0, 1].into())).is_some_and(|it| it.host.is_some())
             }));
