@@ -33,6 +33,7 @@ fn interrupted_command_finishes_without_its_client() {
 
     interrupt("resize web --cpus 2 --disk 3G --restart", "VM.UPGRADE", "KILL");
     await_vm("web", 2);
+    assert!(cloud.line_ok("why web").contains("its size is now 2 vCPU"));
     assert_eq!(admin.send("listVolumes")["volume"][0]["size"], 3_u64 << 30);
 
     let output = interrupt("clone web copy", "VMSNAPSHOT.CREATE", "INT");

@@ -319,3 +319,25 @@ fn root_administrator_chooses_a_free_unicast_mac_address() {
         ann.refused(&format!("{line} macaddress=02:11:22:33:44:ee"), 531, "only root administrators");
     }
 }
+
+#[test]
+fn failed_deployment_gives_up_its_mac_address_for_good() {
+    let (_home, cloud) = start();
+    let admin = User::admin(&cloud);
+    let deploy = format!(
+        "deployVirtualMachine {} networkids={} macaddress=02:11:22:33:44:aa",
+        admin.tiny_vm().map(|(name, id)| format!("{name}={id}")).join(" "),
+        id(&parsed(&cloud, "net show lan")),
+    );
+    let host = id(&admin.send("listHosts")["host"][0]);
+    cloud.line_ok("rm web");
+    cloud.line_ok(&format!("host drain {host}"));
+    cloud.api(&deploy.split(' ').collect::<Vec<_>>());
+    let failed = eventually("the deployment fails", || {
+        admin.send("listVirtualMachines state=Error")["virtualmachine"].get(0).map(id)
+    });
+    cloud.line_ok(&format!("host return {host}"));
+    admin.send(&deploy);
+    admin.send(&format!("destroyVirtualMachine id={failed}"));
+    admin.refused(&format!("recoverVirtualMachine id={failed}"), 431, "gave up its MAC address");
+}
