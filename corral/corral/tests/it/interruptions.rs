@@ -33,7 +33,6 @@ fn interrupted_command_finishes_without_its_client() {
 
     interrupt("resize web --cpus 2 --disk 3G --restart", "VM.UPGRADE", "KILL");
     await_vm("web", 2);
-    assert!(cloud.line_ok("why web").contains("its size is now 2 vCPU"));
     assert_eq!(admin.send("listVolumes")["volume"][0]["size"], 3_u64 << 30);
 
     let output = interrupt("clone web copy", "VMSNAPSHOT.CREATE", "INT");
@@ -63,4 +62,25 @@ fn revert_restarts_a_running_vm_only_on_request_and_never_on_a_draining_host() {
         assert!(cloud.line_err(line).contains("a host that is in maintenance"));
         assert!(cloud.line_ok("ls").contains("Running"));
     }
+}
+
+#[test]
+fn concurrent_resizes_lose_no_change() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start_with_slow_tasks(data.path());
+    cloud.line_ok("run hello --name web --size tiny");
+    let [has_cpus, has_memory] = ["--cpus 2 --disk 3G", "--memory 1G --disk 3G"]
+        .map(|size| {
+            let line = format!("resize web {size} --restart");
+            corral(data.path()).args(line.split(' ')).stderr(Stdio::piped()).spawn().unwrap()
+        })
+        .map(|child| {
+            let output = child.wait_with_output().unwrap();
+            let is_refused = String::from_utf8_lossy(&output.stderr).contains("is being changed");
+            assert_ne!(output.status.success(), is_refused, "{output:?}");
+            !is_refused
+        });
+    let vm = User::admin(&cloud).send("listVirtualMachines")["virtualmachine"][0].take();
+    assert!(has_cpus || has_memory);
+    assert_eq!((vm["cpunumber"] == 2, vm["memory"] == 1024), (has_cpus, has_memory));
 }

@@ -114,7 +114,7 @@ use round::Round;
 pub use sources::check_expunge;
 pub use storage::{progress, volume_destinations, volume_obstacle};
 pub use vm::{FailoverObstacle, failover_obstacle};
-pub use vm::{Impairment, Proposal, check_resize, impairment, propose_rebalance, record_resize};
+pub use vm::{Impairment, Proposal, check_resize, impairment, propose_rebalance};
 pub use vm::{
     check_migration_with_volumes, destination_of_stopped, destinations, destinations_with_volumes, obstacle,
 };

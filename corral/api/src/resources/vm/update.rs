@@ -1,11 +1,11 @@
 //! Commands that change the settings of an existing VM.
 
 use corral_model::{
-    EventKind, Job, Offering, OfferingId, Size, Sizing, Transaction, Versioned, VirtualDevices, Vm,
-    VmAllocation, VmId, VmState, VolumeCommand, VolumeId, path,
+    EventKind, Offering, OfferingId, Size, Sizing, Transaction, Versioned, VirtualDevices, Vm, VmAllocation,
+    VmId, VmState, VolumeCommand, VolumeId, World, path,
 };
 use corral_planner::Mib;
-use corral_planner::controller::{check_resize, record_resize};
+use corral_planner::controller::check_resize;
 use corral_responses as responses;
 
 use super::deploy;
@@ -161,7 +161,11 @@ fn scale(request: &Request<'_>) -> Result<Change, ApiError> {
     let root_mib =
         size_mib(request.parameters, "corralrootdisksize")?.filter(|&mib| mib != known.size.disk_mib);
     if may_stop || root_mib.is_some() {
-        return queue_resize(request, PendingRestart::new(id, may_stop), (id, vm), root_mib);
+        check_not_restarting(request.world, id, known)?;
+        let mut queued = queue_resize(request, PendingRestart::new(id, may_stop), (id, vm), root_mib)?;
+        // The new version makes a concurrent resize plan again, and find this job.
+        queued.transaction.writes.extend(replace(request, id, known, known)?.writes);
+        return Ok(queued);
     }
     let transaction = replace_stopped(request, id, known, &vm)?;
     Change::with_receipt_about(request, vm.account, transaction, answer(request, id, &vm))
@@ -221,7 +225,12 @@ fn resized(request: &Request<'_>) -> Result<Vm, ApiError> {
     vm.disk_rates = offering.disk_rates;
     vm.network_rate = offering.network_rate;
     check_resize(request.world, request.vm("id")?.0, &vm, now_ms()).map_err(ApiError::no_capacity)?;
-    record_resize(request.world, &mut vm, request.user_name(), now_ms());
+    let text = if custom.is_some() {
+        format!("its size is now {} vCPU and {}", size.cpus, Mib(size.memory_mib.into()))
+    } else {
+        format!("its offering is now {}", offering.name)
+    };
+    add_event(request, &mut vm, EventKind::Scaled, &text);
     Ok(vm)
 }
 
@@ -242,6 +251,18 @@ fn replace(request: &Request<'_>, id: VmId, known: &Versioned<Vm>, vm: &Vm) -> R
     Ok(Transaction::default().set(path::vm(zone, id), known, vm))
 }
 
+/// Refuses a change that an unfinished restart job would overwrite, or find no host for.
+fn check_not_restarting(world: &World, id: VmId, vm: &Vm) -> Result<(), ApiError> {
+    let mut restarts = world.jobs.values().filter(|job| job.restart.is_some() && job.outcome.is_none());
+    if restarts.any(|job| job.target.id() == Some(id)) {
+        return Err(ApiError::parameter(format_args!(
+            "the VM {} is being changed; wait for that job to end",
+            vm.name
+        )));
+    }
+    Ok(())
+}
+
 /// Replaces the record of a stopped VM. The transaction fails if the VM is started in the meantime.
 pub(super) fn replace_stopped(
     request: &Request<'_>,
@@ -249,15 +270,7 @@ pub(super) fn replace_stopped(
     known: &Versioned<Vm>,
     vm: &Vm,
 ) -> Result<Transaction, ApiError> {
-    // That job would overwrite the change, or find no host for it.
-    let is_restarting =
-        |job: &Job| job.restart.is_some() && job.outcome.is_none() && job.target.id() == Some(id);
-    if request.world.jobs.values().any(|job| is_restarting(job)) {
-        return Err(ApiError::parameter(format_args!(
-            "the VM {} is being changed; wait for that job to end",
-            known.name
-        )));
-    }
+    check_not_restarting(request.world, id, known)?;
     let state = VmState::of(request.world, id);
     let place = request.world.vms.status(id);
     match place.filter(|_| state == VmState::Stopped) {

@@ -312,6 +312,9 @@ fn obstacle_while_off(world: &World, vm: VmId) -> Option<String> {
             return Some("The VM cannot start until its volumes have been cloned. If that has failed, destroy the VM and clone its source again.".into());
         }
     }
-    let is_asked = world.jobs.values().any(|job| job.target.id() == Some(vm) && job.outcome.is_none());
-    is_asked.then(|| "A command for this VM is still pending. After an outage of the ensemble, commands are delayed by twice the session timeout.".into())
+    let jobs = world.jobs.values().filter(|job| job.target.id() == Some(vm) && job.outcome.is_none());
+    if jobs.clone().any(|job| job.restart.is_some() && job.begun.is_some()) {
+        return Some("A job is changing the VM.".into());
+    }
+    (jobs.count() > 0).then(|| "A command for this VM is still pending. After an outage of the ensemble, commands are delayed by twice the session timeout.".into())
 }

@@ -50,7 +50,6 @@ pub(super) use self::planner::has_ended;
 use self::planner::{DeployedVm, VmJob, VmPlanner};
 pub(super) use self::recovery::OUTDATED;
 use self::restart::VolumeJobCheck;
-pub use self::restart::record_resize;
 
 pub use self::survival::{FailoverObstacle, failover_obstacle};
 use self::system_user::UserIds;

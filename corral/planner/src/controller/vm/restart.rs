@@ -9,8 +9,8 @@ use alloc::string::String;
 
 use corral_model::{
     DesiredState, Ending, EventKind, Failure, FailureKind, GuestState, HostId, Job, JobId, JobOutcome,
-    Restart, RestartStage, TargetState, Transaction, Vm, VmAllocation, VmCommand, VmId, VmState,
-    VolumeCommand, VolumeId, World, derive_id, path,
+    Restart, RestartStage, TargetState, Transaction, VmAllocation, VmCommand, VmId, VmState, VolumeCommand,
+    VolumeId, derive_id, path,
 };
 
 use super::admission::check_resize;
@@ -19,18 +19,8 @@ use crate::controller::garbage::Replaced;
 use crate::controller::round::Round;
 use crate::controller::work::{Halt, JobStep};
 use crate::controller::{host, job};
-use crate::mib::Mib;
 use crate::profile;
 use crate::schedule::needs;
-
-/// Adds the event that names a VM's new offering or size to its history.
-pub fn record_resize(world: &World, vm: &mut Vm, user: Option<String>, now_ms: i64) {
-    let text = world.offerings.get(&vm.offering).map_or_else(
-        || format!("its size is now {} vCPU and {}", vm.size.cpus, Mib(vm.size.memory_mib.into())),
-        |offering| format!("its offering is now {}", offering.name),
-    );
-    vm.notes.changes = vm.notes.changes.with(now_ms, EventKind::Scaled, user, &text);
-}
 
 /// Checks a volume job before its VM is stopped. The planner of volume jobs supplies it, because that one builds on this one.
 pub(in crate::controller) type VolumeJobCheck = fn(&Round<'_>, VmId, VolumeId, &VolumeCommand) -> JobStep;
@@ -176,9 +166,6 @@ impl VmPlanner<'_, '_> {
         match restart.failure {
             None => restart.old_size = restart.size.as_ref().map(|size| size.apply(&mut spec)),
             Some(_) => drop(restart.old_size.take().map(|size| size.apply(&mut spec))),
-        }
-        if (spec.offering, spec.size) != (stored.offering, stored.size) {
-            record_resize(self.world, &mut spec, job.record.user.clone(), self.round.now_ms);
         }
         let (checks, path) = (self.check_allocation(vm), path::vm(self.round.zone, vm.id));
         let transaction =
