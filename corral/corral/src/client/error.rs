@@ -53,6 +53,7 @@ const NAMES: &[(&str, &str)] = &[
     ("listCatalogImages", "`corral image catalog`"),
     ("listConfigurations", "`corral set`"),
     ("listProjectAccounts", "`corral project member ls`"),
+    ("listRestoreFindings", "`corral findings`"),
     ("maxbackups maxsnaps", "--keep"),
     ("maxbackups=0", "--keep all"),
     ("memory", "--memory"),

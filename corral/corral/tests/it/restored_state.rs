@@ -192,11 +192,17 @@ fn vms_that_do_not_run_after_a_restore_wait_for_one_command() {
     let cloud = restored(
         &home.path().join("data"),
         |cloud| {
-            for line in ["run hello --name db", "run hello --name web", "run hello --name off", "stop off"] {
+            for line in [
+                "run hello --name db",
+                "run hello --name web",
+                "run hello --name off",
+                "stop off",
+                "run hello --name gone",
+            ] {
                 cloud.line_ok(line);
             }
         },
-        |cloud| _ = cloud.line_ok("stop db web"),
+        |cloud| _ = ["stop db web", "rm gone --yes"].map(|line| cloud.line_ok(line)),
     );
     assert_eq!(running(&cloud), 0);
     assert!(cloud.line_ok("why db").contains("was not running when the cluster state was restored"));

@@ -114,7 +114,19 @@ impl List<'_> {
                 self.add(FindingState::Adopted, "vm", vm.name.clone(), text.into());
             }
             let name = &vm.name;
-            if adoption.stopped == Some(allocation.epoch) && allocation.wanted == TargetState::Stopped {
+            // A VM that was deleted since the backup would come back with an empty disk.
+            let has_root = || {
+                allocation.root_disk(id).is_some_and(|root| {
+                    let survey = world.surveys.get(&survey::survey_id(root.location));
+                    survey.is_some_and(|it| {
+                        it.restored_ms == restored_ms && !it.missing.disks.contains(&root.id)
+                    })
+                })
+            };
+            if adoption.stopped == Some(allocation.epoch)
+                && allocation.wanted == TargetState::Stopped
+                && has_root()
+            {
                 let text = format!(
                     "The backup records VM {name} as running, but no host runs it. `corral findings --start-vms` starts \
                      all such VMs."

@@ -21,6 +21,11 @@ pub(crate) struct Arguments {
 pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure> {
     let (findings, json) = (client.list::<RestoreFinding>(&[])?, arguments.json);
     if arguments.start_vms {
+        if findings.iter().any(|it| it.state == "Waiting") {
+            print_notice(format_args!(
+                "some findings are waiting; repeat this command when `corral findings` lists none"
+            ));
+        }
         let stopped = findings.iter().filter(|it| it.kind == "stopped-vm");
         return start_vms(client, stopped.map(|it| it.name.clone()).collect());
     }

@@ -127,14 +127,14 @@ impl<'w> Adopter<'_, 'w> {
     }
 
     /// Returns whether the backup records a VM as running, although its host does not run it. A user may have stopped it,
-    /// so it does not count as crashed. An unfinished job or migration decides by itself.
+    /// so it does not count as crashed. A job or migration that has begun decides by itself.
     fn has_stopped(&self, vm: DeployedVm<'_>, case: &Case<'_>) -> bool {
         case.newest.is_none()
             && vm.allocation.wanted == TargetState::Running
             && vm.allocation.host.is_some_and(|host| case.holders.contains(&host))
             && vm.allocation.destination().is_none()
             && vm.allocation.active_move().is_none()
-            && self.vm_jobs.iter().all(|job| job.target != vm.id)
+            && self.vm_jobs.iter().all(|job| job.target != vm.id || job.record.begun.is_none())
     }
 
     fn is_candidate(&self, vm: DeployedVm<'_>, found: Found<'_>, case: &Case<'_>) -> bool {

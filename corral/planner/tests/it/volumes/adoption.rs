@@ -282,6 +282,19 @@ fn vm_that_was_stopped_after_the_backup_stays_stopped_and_loses_the_volume_that_
 }
 
 #[test]
+fn job_that_has_not_begun_restarts_no_vm_that_was_stopped_after_the_backup() {
+    let mut cloud = Cloud::noticing_restores(0);
+    let vm = cloud.deploy_on_first_host(tagged("nbd"));
+    cloud.change_vm(vm, |vm| vm.restart = true);
+    cloud.settle();
+    cloud.submit(vm, &VmCommand::Recover);
+    cloud.take_backup();
+    assert_eq!(cloud.ask_vm(vm, STOP), Ok(()));
+    cloud.restore_with_late_hosts("a waiting job", &[]);
+    assert_eq!(cloud.guests(), Guests::new(), "{}", cloud.describe_all());
+}
+
+#[test]
 fn fenced_instance_is_powered_off_although_the_backup_names_it() {
     for (kind, is_newer) in
         pooled_kinds().into_iter().flat_map(|kind| [false, true].map(|it| (kind.clone(), it)))
