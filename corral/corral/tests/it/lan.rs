@@ -321,7 +321,7 @@ fn root_administrator_chooses_a_free_unicast_mac_address() {
 }
 
 #[test]
-fn failed_deployment_gives_up_its_mac_address_for_good() {
+fn failed_deployment_gives_up_its_mac_address_and_its_template() {
     let (_home, cloud) = start();
     let admin = User::admin(&cloud);
     let deploy = format!(
@@ -337,7 +337,10 @@ fn failed_deployment_gives_up_its_mac_address_for_good() {
         admin.send("listVirtualMachines state=Error")["virtualmachine"].get(0).map(id)
     });
     cloud.line_ok(&format!("host return {host}"));
-    admin.send(&deploy);
+    let second = admin.send(&deploy)["virtualmachine"].take();
     admin.send(&format!("destroyVirtualMachine id={failed}"));
     admin.refused(&format!("recoverVirtualMachine id={failed}"), 431, "gave up its MAC address");
+    admin.send(&format!("destroyVirtualMachine id={} expunge=true", id(&second)));
+    let [.., (_, template)] = admin.tiny_vm();
+    admin.send(&format!("deleteTemplate id={template}"));
 }

@@ -83,7 +83,8 @@ fn expected_answers(recording: &Path) -> Map<String, Value> {
     answers
 }
 
-/// Takes the address and the root volume of 1 GiB from the administrator's failed deployment, which every recording has.
+/// Takes the address and the root volume of 1 GiB from the administrator's failed deployment, which every recording has,
+/// and lists it last.
 fn release_failed_deployment(answers: &mut Map<String, Value>) {
     for (list, key, name) in [
         ("listVirtualMachines", "virtualmachine", "too-large"),
@@ -100,6 +101,8 @@ fn release_failed_deployment(answers: &mut Map<String, Value>) {
             *total = json!(total.as_u64().unwrap() - 1);
         }
     }
+    let vms = answers["listVirtualMachines listall=true"]["virtualmachine"].as_array_mut().unwrap();
+    vms.sort_by_key(|vm| vm["name"] == "too-large");
 }
 
 /// Returns whether the controller changes the response to a query. It deletes jobs, their events and replaced disks after

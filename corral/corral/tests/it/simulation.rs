@@ -19,7 +19,7 @@ fn image_stays_while_a_disk_is_based_on_it_and_a_vm_does_not_start_without_a_dis
     let vm = cloud.api(&["listVirtualMachines"])["virtualmachine"][0].clone();
     let template = text(&vm["templateid"]);
     let image = data.path().join(format!("images/{template}.qcow2"));
-    cloud.api(&["deleteTemplate", &format!("id={template}")]);
+    cloud.api(&["deleteTemplate", &format!("id={template}"), "forced=true"]);
 
     let volume = cloud.api(&["listVolumes", "name=data"])["volume"][0].clone();
     let disk = data.path().join(format!("disks/{}.qcow2", text(&volume["path"])));

@@ -224,7 +224,11 @@ fn vms<'w>(reader: &mut Reader<'_, 'w>, state: State<'w>) {
         .refers(Kind::SecurityGroup, Refuse, |it| it.spec.security_groups.iter().copied())
         .refers(Kind::AffinityGroup, Cascade, |it| it.spec.groups.iter().copied())
         .refers(Kind::Template, Refuse, |it| it.spec.cd.isos())
-        .refers(Kind::Template, Decide, |it| stored(it.spec.template))
+        // Terraform does not know its failed deployments, and cannot force a deletion.
+        .refers(Kind::Template, Decide, |it| {
+            let allocation = it.status.or_else(|| Some(&world.vms.status(it.id())?.record));
+            stored(it.spec.template).filter(|_| allocation.is_none_or(|it| !it.is_released))
+        })
         .refers(Kind::Offering, Keep, |it| [it.spec.offering])
         .refers(Kind::Backup, Keep, |it| it.spec.restoring_from)
         .refers(Kind::VmSnapshot, Keep, |it| it.spec.cloning_from)
