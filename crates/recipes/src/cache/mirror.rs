@@ -9,6 +9,9 @@
 //! - A node's `czxid` and `mzxid` only increase, so a reply that is older than the stored node can be
 //!   detected. The exception is a restore from a backup, which ends the session. See
 //!   [`Mirror::accept_older`].
+//!
+//! Reads are sent in the order of the events that caused them. So once the mirror is in sync, a node whose
+//! path is used for the first time is stored after all changes that preceded its creation.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::ops::Bound;
@@ -112,7 +115,7 @@ enum Phase {
 #[derive(Clone, Copy, Debug, Default)]
 struct NodeRead {
     sent: bool,
-    /// Whether the node changed after the read was sent and must be read again.
+    /// Whether the node changed after the read was sent, so that a second read is in the queue.
     again: bool,
     /// Set if the znode was deleted while this read was in flight, in which case the reply may be stale. The
     /// inner value is the zxid of the deletion, if known.
@@ -131,7 +134,7 @@ pub(super) struct Mirror {
     /// ensemble has been restored from a backup. See [`Self::accept_older`].
     accepts_older: bool,
     queue: VecDeque<CacheRead>,
-    /// The outstanding read of each node. There is at most one per node, however many events arrive.
+    /// The outstanding reads of each node: at most one in flight and one queued, however many events arrive.
     node_reads: HashMap<String, NodeRead>,
     /// The znodes whose children are being listed. Each has the paths of the children that have changed since,
     /// which the reply may show in an outdated state.
@@ -209,15 +212,18 @@ impl Mirror {
         self.phase == Phase::InSync
     }
 
-    /// Returns the next read to send.
+    /// Returns the next read to send. A node's second read waits for the reply to its first, and holds back the
+    /// later reads, which would otherwise show later changes first.
     pub(super) fn next_read(&mut self) -> Option<CacheRead> {
-        let ask = self.queue.pop_front()?;
-        if let CacheRead::Data(path) | CacheRead::Stat(path) = &ask
+        if let CacheRead::Data(path) | CacheRead::Stat(path) = self.queue.front()?
             && let Some(flight) = self.node_reads.get_mut(path)
         {
+            if flight.sent {
+                return None;
+            }
             flight.sent = true;
         }
-        Some(ask)
+        self.queue.pop_front()
     }
 
     /// Takes the pending events for the listeners, in order.
@@ -251,8 +257,8 @@ impl Mirror {
                 if let Some(flight) = self.node_reads.get_mut(path)
                     && flight.sent
                 {
-                    flight.again = true;
                     flight.deleted_at = Some(zxid);
+                    self.schedule_read(path.to_owned(), CacheRead::Data);
                 }
                 self.remove(contents, path);
             }
@@ -355,7 +361,11 @@ impl Mirror {
     /// read is sent after its reply arrives.
     fn schedule_read(&mut self, path: String, ask: fn(String) -> CacheRead) {
         match self.node_reads.get_mut(&path) {
-            Some(flight) => flight.again |= flight.sent,
+            Some(flight) if flight.sent && !flight.again => {
+                flight.again = true;
+                self.queue.push_back(CacheRead::Data(path));
+            }
+            Some(_) => {}
             None => {
                 self.queue.push_back(ask(path.clone()));
                 self.node_reads.insert(path, NodeRead::default());
@@ -381,7 +391,7 @@ impl Mirror {
     fn complete_read(&mut self, path: &str, found: Option<&Stat>) -> bool {
         let Some(flight) = self.node_reads.remove(path) else { return false };
         if flight.again {
-            self.schedule_read(path.to_owned(), CacheRead::Data);
+            self.node_reads.insert(path.to_owned(), NodeRead::default());
         }
         match (flight.deleted_at, found) {
             (None, _) => true,

@@ -434,3 +434,60 @@ fn load_finishes_while_the_root_is_written_frequently() {
     run.listen();
     assert_eq!((run.listener.initialized, run.contents.len()), (1, 20));
 }
+
+#[test]
+fn new_znode_is_stored_after_an_earlier_change_of_a_znode_that_was_being_read() {
+    let mut run = Run::new(1, scope("/r", 0, usize::MAX));
+    run.tree.change("/r", false);
+    run.finish();
+    for transaction in [&["/r/record"][..], &["/r/record", "/r/marker"]] {
+        for path in transaction {
+            run.events.extend(run.tree.change(path, false));
+            run.events_sent += 1;
+            run.deliver_event();
+        }
+        run.sent.extend(std::iter::from_fn(|| run.mirror.next_read()));
+        run.serve();
+    }
+    for _ in 0..3 {
+        run.serve();
+        run.deliver_reply();
+        run.sent.extend(std::iter::from_fn(|| run.mirror.next_read()));
+        if run.contents.contains_key("/r/marker") {
+            assert_eq!(run.contents["/r/record"].stat.version, 1);
+        }
+    }
+    assert!(run.contents.contains_key("/r/marker"));
+}
+
+#[test]
+fn new_znode_never_overtakes_earlier_changes_under_random_delays() {
+    for seed in 0..100 {
+        let mut run = Run::new(seed, scope("/r", 0, usize::MAX));
+        run.tree.change("/r", false);
+        run.connect();
+        for step in 0..300 {
+            match run.rng.u8(..12) {
+                0 => {
+                    let created = run.tree.change(&format!("/r/marker{step}"), false);
+                    run.events_sent += usize::from(created.is_some());
+                    run.events.extend(created);
+                }
+                1..=3 => run.change_something(),
+                4..=6 => run.serve(),
+                7..=9 => run.deliver_reply(),
+                _ => run.deliver_event(),
+            }
+            run.mirror.store_listed(&mut run.contents, 1);
+            run.sent.extend(std::iter::from_fn(|| run.mirror.next_read()));
+            let markers = run.contents.values().filter(|node| node.path.contains("marker"));
+            let latest = markers.map(|node| node.stat.czxid).max().unwrap_or(0);
+            for (path, (_, stat)) in &run.tree.nodes {
+                if run.mirror.is_in_sync() && stat.mzxid < latest && path.starts_with("/r/") {
+                    let cached = run.contents.get(path).map(|node| node.stat.mzxid);
+                    assert_eq!(cached, Some(stat.mzxid), "seed {seed}: {path}");
+                }
+            }
+        }
+    }
+}
