@@ -8,11 +8,12 @@ pub(crate) mod operation;
 pub(crate) mod project;
 mod revocation;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use corral_model::{AccountId, DomainId, JobId, LogEntry, Receipt, Transaction, World, Write, path};
-use corral_planner::integrity::{Admission, has_passed};
+use corral_planner::integrity::{Admission, closed_markers, has_passed};
 use corral_planner::protection;
 use corral_planner::quota::{self, Refusal};
 use tokio::sync::{Mutex, MutexGuard};
@@ -46,7 +47,7 @@ const QUOTA_WAIT: Duration = Duration::from_secs(40);
 /// Maximum number of attempts for a change under a quota, which conflicts with every other such change.
 const QUOTA_ATTEMPTS: u32 = 100;
 
-/// Maximum number of further attempts for a change that has lost a turn to another change, or had to close one.
+/// Maximum number of further attempts for a change that has lost or left a turn to another change, or had to close one.
 const TURN_ATTEMPTS: u32 = 100;
 
 /// The size in bytes above which a transaction, and not a busy machine, explains a slow planning.
@@ -274,6 +275,8 @@ impl Api {
         mut plan: impl FnMut(&World) -> Result<Change, ApiError>,
     ) -> Result<Answer, ApiError> {
         let (mut cache, mut quota_turn, mut for_turns) = (self.cache.clone(), None, 0);
+        // The markers of the turns that this change has closed itself, or has already waited for.
+        let mut closed = BTreeSet::new();
         for attempt in 0.. {
             if attempt == for_turns + if quota_turn.is_some() { QUOTA_ATTEMPTS } else { ATTEMPTS } {
                 break;
@@ -300,6 +303,7 @@ impl Api {
             let Change { transaction, answer } = match planned {
                 Planned::Free(change) => change,
                 Planned::CloseTurns(closing) => {
+                    closed.extend(closed_markers(&closing).map(str::to_owned));
                     self.close_turns(&closing).await?;
                     for_turns = TURN_ATTEMPTS.min(for_turns + 1);
                     continue;
@@ -315,6 +319,13 @@ impl Api {
                     continue;
                 }
             };
+            // The change that has closed a turn goes first. The wait is brief, because that change may have been refused.
+            let foreign = closed_markers(&transaction).find(|&marker| closed.insert(marker.to_owned()));
+            if let Some(marker) = foreign {
+                self.await_next_marker(marker).await;
+                for_turns = TURN_ATTEMPTS.min(for_turns + 1);
+                continue;
+            }
             self.share.charge_write(transaction_size(&transaction));
             let is_written = match timeout(WRITE_TIMEOUT, self.store.commit_request(&transaction)).await {
                 Ok(Ok(())) => true,

@@ -7,11 +7,12 @@
 //! Changes that do not conflict with each other, such as deployments from one template, *share* a turn: the first
 //! creates a marker with an odd number, and the others only check that it exists. Such a marker says nothing about those
 //! others. An exclusive change must therefore first *close* the turn, in a transaction of its own, and then be planned again.
+//! The number of the marker shows that the turn was closed, so that the other changes on all servers let that change go first.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 
-use corral_model::{QuotaTurn, QuotaTurnId, Resource as _, Transaction, World, ZoneId};
+use corral_model::{QuotaTurn, QuotaTurnId, Resource as _, Transaction, World, Write, ZoneId};
 use uuid::Uuid;
 
 /// One of a fixed number of turns. Unrelated values can have the same turn, which costs at most a retry, and no marker
@@ -36,6 +37,15 @@ pub(super) enum Mode {
 /// The number of the marker that is created with a turn's first one, and stays. It makes a transaction fail if the cache
 /// has seen the deletion of one marker but not the creation of the next.
 const ORIGIN: u64 = 0;
+
+/// The remainders modulo 4 of the even markers: after an exclusive change, and after the closing that precedes one.
+const TAKEN: u64 = 0;
+const CLOSED: u64 = 2;
+
+/// Returns the first number after `number` that has this remainder modulo 4.
+const fn next_with(remainder: u64, number: u64) -> u64 {
+    number + 4 - (number + 4 - remainder) % 4
+}
 
 impl Turn {
     /// Returns the turn of a value. Servers of different releases must agree on it.
@@ -77,20 +87,74 @@ impl Turns {
         for (&turn, &mode) in &self.0 {
             let path = |number| -> String { QuotaTurn::path(zone, turn.marker(number)) };
             let create = |all: Transaction, number| all.create(path(number), &QuotaTurn {});
-            let step = if mode == Mode::Shared { 1 } else { 2 };
+            let next = |even| if mode == Mode::Shared { even + 1 } else { next_with(TAKEN, even) };
             match turn.latest(world) {
-                None => taken = create(create(taken, ORIGIN), ORIGIN + step),
-                Some(even) if even % 2 == 0 => taken = create(taken.delete(path(even)), even + step),
+                None => taken = create(create(taken, ORIGIN), next(ORIGIN)),
+                Some(even) if even % 2 == 0 => taken = create(taken.delete(path(even)), next(even)),
                 Some(odd) if mode == Mode::Shared => taken = taken.check_exists(path(odd)),
-                Some(odd) => closed = create(closed.delete(path(odd)), odd + 1),
+                Some(odd) => closed = create(closed.delete(path(odd)), next_with(CLOSED, odd)),
             }
         }
         if closed.writes.is_empty() { Ok(taken) } else { Err(closed) }
     }
 }
 
+fn parse_marker(path: &str) -> Option<(Turn, u64)> {
+    let (turn, number) = Uuid::try_parse(path.split_once("/quotaturns/")?.1).ok()?.as_u64_pair();
+    Some((Turn(turn.try_into().ok()?), number))
+}
+
+/// Returns the markers of closed turns that a transaction creates or replaces. Before a change replaces one that it has
+/// not created, it should wait briefly. Otherwise a steady stream of shared uses reopens the turn after every closing.
+pub fn closed_markers(transaction: &Transaction) -> impl Iterator<Item = &str> {
+    let is_closed = |path: &&str| parse_marker(path).is_some_and(|(_, number)| number % 4 == CLOSED);
+    transaction.writes.iter().map(Write::path).filter(is_closed)
+}
+
 /// Returns whether the cache holds a later marker than the one at `path`, or `None` if that is not the marker of a turn.
 pub fn has_passed(world: &World, path: &str) -> Option<bool> {
-    let (turn, number) = Uuid::try_parse(path.split_once("/quotaturns/")?.1).ok()?.as_u64_pair();
-    Some(Turn(turn.try_into().ok()?).latest(world).is_some_and(|latest| latest > number))
+    let (turn, number) = parse_marker(path)?;
+    Some(turn.latest(world).is_some_and(|latest| latest > number))
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec::Vec;
+
+    use super::*;
+
+    #[test]
+    fn change_meets_a_closed_marker_only_directly_after_a_closing() {
+        for exclusive_steps in 0..256_u32 {
+            let (mut world, mut closed) = (World::default(), Vec::<String>::new());
+            for step in 0..8 {
+                let mut turns = Turns::default();
+                turns.need(
+                    Turn(1),
+                    if exclusive_steps >> step & 1 == 1 { Mode::Exclusive } else { Mode::Shared },
+                );
+                let result = turns.take(&world, Uuid::nil().into());
+                let (Ok(transaction) | Err(transaction)) = &result;
+                let markers: Vec<_> = closed_markers(transaction).map(String::from).collect();
+                if result.is_ok() {
+                    assert_eq!(markers, core::mem::take(&mut closed));
+                } else {
+                    assert_eq!(markers.len(), 1);
+                    closed = markers;
+                }
+                for write in &transaction.writes {
+                    match write {
+                        Write::Create { path, data } => {
+                            assert_eq!(has_passed(&world, path), Some(false));
+                            world.apply_znode(path, Some((data, 0))).unwrap();
+                        }
+                        Write::Delete { path, .. } => {
+                            world.apply_znode(path, None).unwrap();
+                        }
+                        _ => {}
+                    }
+                }
+            }
+        }
+    }
 }
