@@ -117,10 +117,9 @@ fn is_history(query: &str) -> bool {
 pub(crate) fn assert_recorded_state(cloud: &Cloud, recording: &Path) {
     let answers = expected_answers(recording);
     assert_answers(cloud, &Vec::from_iter(answers.iter().filter(|(query, _)| !is_history(query))));
-    assert_eq!(
-        cloud.line_ok("set cloud.format.version --show").trim(),
-        corral_model::Cloud::LAYOUT.to_string()
-    );
+    zabra_testkit::eventually("the cloud has the current format", || {
+        cloud.line_ok("set cloud.format.version --show").trim() == corral_model::Cloud::LAYOUT.to_string()
+    });
 }
 
 /// Sets the flags that releases before 0.1.5 always reported as false.

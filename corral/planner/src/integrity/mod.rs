@@ -23,8 +23,8 @@ pub use self::key::{Case, Key, default_vm_name, random_mac};
 use self::query::{Fact, Query, Wanted};
 pub use self::record::{Id, Kind, Record};
 pub use self::stored::violations;
-pub use self::turn::{closed_markers, has_passed};
 use self::turn::{Mode, Turn, Turns};
+pub use self::turn::{closed_markers, has_passed};
 
 /// A broken rule.
 #[derive(Clone, Copy, Debug)]
