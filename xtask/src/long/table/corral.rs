@@ -31,7 +31,7 @@ pub(super) const TEST_FILTERS: [&str; 7] =
 /// The name of a piece, a module of `corral/testing/run`, and the scenarios that the piece runs from that module.
 type Group = (&'static str, &'static str, &'static str);
 
-const NETWORKS: [Group; 31] = [
+const NETWORKS: [Group; 32] = [
     ("guests/traffic", "guests", "shared_network overlapping_networks migration stale_guest"),
     ("guests/fences", "guests", "spoofing tunnel_ports cluster_ports exit_during_start"),
     ("guests/groups", "guests", "security_groups address_reuse migration_grace"),
