@@ -128,12 +128,14 @@ export async function alerts(user, cloud) {
 const plotStart = async (user) => /from (\S+) to/.exec(await user.main.getByRole("img", { name: /^CPU from/ }).getAttribute("aria-label"))[1];
 
 export async function hostFailure(user, cloud, browser) {
-  const { id, hostid } = await cloud.vm("worker-3");
+  // The earlier host of a migrated VM keeps its samples, so its plots would not start again.
+  const migrated = (await cloud.list("listEvents", { type: "VM.MIGRATE" })).map(({ resourceid }) => resourceid);
+  const { id, name, hostid } = await cloud.waitFor("listVirtualMachines", { name: "worker", state: "Running" }, (vm) => !migrated.includes(vm.id));
   const host = cloud.agents.find(({ id }) => id === hostid);
   cloud.file("ipmitool", IPMITOOL, 0o700);
   const power = cloud.file("power", "on");
   await cloud.cli("host", "power", "setup", host.id, "127.0.0.1", "--user", "admin", "--password-file", cloud.file("bmc-password", "secret"));
-  await tileOf(user, host).getByRole("link", { name: "worker-3" }).waitFor();
+  await tileOf(user, host).getByRole("link", { name }).waitFor();
 
   await user.open(`machines/${id}`);
   const start = await plotStart(user);
@@ -142,8 +144,8 @@ export async function hostFailure(user, cloud, browser) {
   await host.kill();
   await tileOf(user, host).getByText("Down", { exact: true }).waitFor();
   await user.page.getByRole("banner").getByText(/\d+ problems?/).waitFor();
-  const moved = await cloud.vm("worker-3", "Running", (vm) => vm.hostid !== host.id);
-  await tileOf(user, cloud.agents.find(({ id }) => id === moved.hostid)).getByRole("link", { name: "worker-3" }).waitFor();
+  const moved = await cloud.vm(name, "Running", (vm) => vm.hostid !== host.id);
+  await tileOf(user, cloud.agents.find(({ id }) => id === moved.hostid)).getByRole("link", { name }).waitFor();
   await user.check("overview-host-down");
   await asAdministrator(browser, cloud, async (late) => {
     await late.open(`machines/${id}`);
