@@ -172,6 +172,8 @@ mod upgrade {
         let (site, all) = (TestCloud::recorded_by("e200f0f"), "agent,api,controller");
         let stored_text = || site.with_store(async |store| znodes(store).await);
         let cloud = site.start(Version::Old, "0", all);
+        // An offline host of the previous release keeps a rollback possible.
+        assert!(site.start(Version::Old, "spare", "agent").end("TERM"));
         // The recorded cloud has the names that `Stored` uses.
         cloud.line_ok("rm web");
         let ada = cloud.api(&["listUsers", "listall=true", "username=ada"]);

@@ -159,7 +159,10 @@ fn inventory(api: &Cloud) -> Value {
     let rows = |command: &str, key: &str, fields: &[&str]| -> Value {
         let answer = api.api(&[command]);
         let select = |row: &Value| fields.iter().map(|field| row[field].clone()).collect::<Value>();
-        answer[key].as_array().into_iter().flatten().map(select).collect()
+        // The releases list failed deployments in different places.
+        let mut rows: Vec<_> = answer[key].as_array().into_iter().flatten().map(select).collect();
+        rows.sort_by_key(Value::to_string);
+        rows.into()
     };
     json!([
         rows("listVirtualMachines", "virtualmachine", &["id", "name", "state", "hostid", "nic"]),
