@@ -8,7 +8,8 @@ mod page;
 #[cfg(test)]
 mod tests;
 
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
 
 use corral_model::{AccountId, DomainId, Role};
 use serde::Serialize;
@@ -73,8 +74,12 @@ impl<'a, T: 'a> List<'a, T> {
         audience: impl Fn(&T) -> A + 'a,
     ) -> Self {
         let (world, caller) = (request.world, request.caller);
+        // Many rows have the same owner.
+        let known = RefCell::new(BTreeMap::new());
         Self::new(request.parameters, items, move |item| match audience(item).into() {
-            Audience::Owner(owner) => owners.include(owner),
+            Audience::Owner(owner) => {
+                *known.borrow_mut().entry(owner).or_insert_with(|| owners.include(owner))
+            }
             Audience::Domain(domain) => domain == caller.domain || caller.may_manage(world, domain),
             Audience::RootAdmins => caller.role == Role::Admin,
             Audience::Everyone => true,

@@ -36,7 +36,7 @@ pub fn holds_macs(allocation: Option<&VmAllocation>) -> bool {
 pub(super) fn read<'w>(
     world: &'w World,
     records: &'w World,
-    query: Query,
+    query: Query<'w>,
     each: &mut dyn FnMut(Record<'w>, Fact<'w>),
 ) -> bool {
     // This pattern has no `..`, so a new table does not compile until it is declared here.

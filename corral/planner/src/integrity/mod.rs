@@ -57,7 +57,7 @@ type Facts<'w> = Vec<(Record<'w>, Fact<'w>)>;
 
 fn find(world: &World, Id { kind, uuid, network }: Id) -> Option<Record<'_>> {
     let (query, mut found) =
-        (Query { wanted: Wanted::Existence, kind: Some(kind), uuid: Some(uuid), network }, None);
+        (Query { kind: Some(kind), uuid: Some(uuid), network, ..Query::new(Wanted::Existence) }, None);
     read(world, world, query, &mut |record, _| found = Some(record));
     found
 }
@@ -187,7 +187,7 @@ impl<'w> Change<'w> {
     }
 
     /// Returns the first result of `pick` for the facts after the change. They include all that `query` selects.
-    fn find_after<T>(&self, query: Query, pick: impl Fn(Record<'w>, Fact<'w>) -> Option<T>) -> Option<T> {
+    fn find_after<T>(&self, query: Query<'w>, pick: impl Fn(Record<'w>, Fact<'w>) -> Option<T>) -> Option<T> {
         let mut found = self.after.iter().find_map(|&(record, fact)| pick(record, fact));
         read(self.world, self.world, query, &mut |record, fact| {
             if found.is_none()
@@ -214,7 +214,12 @@ impl<'w> Change<'w> {
             }
             _ => None,
         };
-        let query = |kind| Query { kind: Some(kind), network: record.id.network, ..Query::new(Wanted::Keys) };
+        let name = match key {
+            Key::Name { name, case: Case::IgnoreAscii, .. } => Some(name),
+            _ => None,
+        };
+        let query =
+            |kind| Query { kind: Some(kind), network: record.id.network, name, ..Query::new(Wanted::Keys) };
         let found = key.rivals(record.id.kind).find_map(|kind| self.find_after(query(kind), pick));
         found.map_or(Ok(()), |violation| Err(violation.into()))
     }

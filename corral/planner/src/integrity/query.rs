@@ -31,17 +31,19 @@ pub(super) enum Wanted {
 
 /// A selection of facts. A field that is `None` selects all records.
 #[derive(Clone, Copy)]
-pub(super) struct Query {
+pub(super) struct Query<'w> {
     pub(super) wanted: Wanted,
     pub(super) kind: Option<Kind>,
     pub(super) uuid: Option<Uuid>,
     /// The network whose rules and ACLs are read.
     pub(super) network: Option<NetworkId>,
+    /// A name in any ASCII case. Tables skip the other records before they compute any fact.
+    pub(super) name: Option<&'w str>,
 }
 
-impl Query {
+impl Query<'_> {
     pub(super) const fn new(wanted: Wanted) -> Self {
-        Self { wanted, kind: None, uuid: None, network: None }
+        Self { wanted, kind: None, uuid: None, network: None, name: None }
     }
 
     /// Returns the IDs to read of one kind of record.
@@ -69,7 +71,7 @@ impl<Spec, Status> Item<'_, Spec, Status> {
 
 /// The state of a running query.
 pub(super) struct Reader<'f, 'w> {
-    pub(super) query: Query,
+    pub(super) query: Query<'w>,
     pub(super) each: &'f mut dyn FnMut(Record<'w>, Fact<'w>),
     /// Whether a table has declared a reference of the wanted kind, even if no record has one.
     pub(super) has_declaration: bool,
@@ -84,8 +86,13 @@ impl<'f, 'w> Reader<'f, 'w> {
     ) -> Declaration<'r, 'f, 'w, impl Iterator<Item = Item<'w, R::Spec, R::Status>> + Clone + use<'w, R>>
     {
         let entries = self.query.ids::<R::Id>(kind).map(|ids| table.range(ids)).unwrap_or_default();
+        let wanted = self.query.name;
         let items = entries.filter_map(move |(&id, entry)| {
-            let (spec, id) = (&entry.spec()?.record, Id { kind, uuid: id.into(), network: None });
+            let spec = &entry
+                .spec()
+                .filter(|it| wanted.is_none_or(|wanted| name(it).eq_ignore_ascii_case(wanted)))?
+                .record;
+            let id = Id { kind, uuid: id.into(), network: None };
             let record = Record { id, name: name(spec), path: |zone, id| R::path(zone, id.uuid.into()) };
             Some(Item { record, spec, status: entry.status().map(|it| &it.record) })
         });
