@@ -8,8 +8,7 @@ mod page;
 #[cfg(test)]
 mod tests;
 
-use std::cell::{OnceCell, RefCell};
-use std::collections::BTreeMap;
+use std::cell::OnceCell;
 
 use corral_model::{AccountId, DomainId, Role};
 use serde::Serialize;
@@ -46,7 +45,8 @@ type ItemTest<'a, T> = Box<dyn Fn(&T) -> bool + 'a>;
 /// A test that may also read the row's response.
 type RowTest<'a, T> = Box<dyn Fn(&Row<'_, T>) -> bool + 'a>;
 
-type Sort<'a, T> = Box<dyn FnOnce(&mut [T]) + 'a>;
+/// Puts the given number of first items in order. The others follow in any order.
+type Sort<'a, T> = Box<dyn FnOnce(Vec<T>, usize) -> Vec<T> + 'a>;
 
 /// The rows of a list command, with its filters and its order.
 #[must_use]
@@ -74,12 +74,8 @@ impl<'a, T: 'a> List<'a, T> {
         audience: impl Fn(&T) -> A + 'a,
     ) -> Self {
         let (world, caller) = (request.world, request.caller);
-        // Many rows have the same owner.
-        let known = RefCell::new(BTreeMap::new());
         Self::new(request.parameters, items, move |item| match audience(item).into() {
-            Audience::Owner(owner) => {
-                *known.borrow_mut().entry(owner).or_insert_with(|| owners.include(owner))
-            }
+            Audience::Owner(owner) => owners.include(owner),
             Audience::Domain(domain) => domain == caller.domain || caller.may_manage(world, domain),
             Audience::RootAdmins => caller.role == Role::Admin,
             Audience::Everyone => true,
@@ -127,21 +123,17 @@ impl<'a, T: 'a> List<'a, T> {
 
     /// Sorts the matches. Those with equal keys keep their order.
     pub(crate) fn sorted_by<K: Ord>(self, key: impl Fn(&T) -> K + 'a) -> Self {
-        Self { sort: Some(Box::new(move |items: &mut [T]| items.sort_by_cached_key(key))), ..self }
-    }
-
-    /// Reverses the order that has been declared.
-    pub(crate) fn reversed_if(mut self, is_reversed: bool) -> Self {
-        if is_reversed {
-            let sort = self.sort.take();
-            self.sort = Some(Box::new(move |items: &mut [T]| {
-                if let Some(sort) = sort {
-                    sort(items);
-                }
-                items.reverse();
-            }));
-        }
-        self
+        let sort = move |items: Vec<T>, needed: usize| {
+            let mut keyed: Vec<_> =
+                items.into_iter().enumerate().map(|(at, it)| ((key(&it), at), it)).collect();
+            let needed = needed.min(keyed.len());
+            if needed < keyed.len() {
+                keyed.select_nth_unstable_by(needed, |a, b| a.0.cmp(&b.0));
+            }
+            keyed[..needed].sort_unstable_by(|a, b| a.0.cmp(&b.0));
+            keyed.into_iter().map(|(_, item)| item).collect()
+        };
+        Self { sort: Some(Box::new(sort)), ..self }
     }
 
     /// Replaces each match with its parts, such as a resource with its tags. Filters of rendered fields must come later.
@@ -150,7 +142,7 @@ impl<'a, T: 'a> List<'a, T> {
         parts: impl Fn(T) -> I + 'a,
     ) -> Result<List<'a, I::Item>, ApiError> {
         let parameters = self.parameters;
-        let matches = self.select(&|_| Value::Null)?;
+        let matches = self.select(&|_| Value::Null, usize::MAX)?;
         let parts = matches.into_iter().flat_map(parts);
         Ok(List::new(parameters, parts.take_while(move |_| parameters.list_limit().allows_row()), |_| true))
     }
@@ -162,7 +154,7 @@ impl<'a, T: 'a> List<'a, T> {
         describe: impl Fn(&T) -> R,
     ) -> Result<Answer, ApiError> {
         let (window, render) = (Window::requested(self.parameters)?, |item: &T| serialize(&describe(item)));
-        Ok(window.rendered(&self.select(&render)?, render).into_answer(key))
+        Ok(window.rendered(&self.select(&render, window.end())?, render).into_answer(key))
     }
 
     /// Like [`answer`](Self::answer), for a short list to which CloudStack gives no `page` parameter.
@@ -172,18 +164,18 @@ impl<'a, T: 'a> List<'a, T> {
         describe: impl Fn(&T) -> R,
     ) -> Result<Answer, ApiError> {
         let render = |item: &T| serialize(&describe(item));
-        Ok(Window::whole().rendered(&self.select(&render)?, render).into_answer(key))
+        Ok(Window::whole().rendered(&self.select(&render, usize::MAX)?, render).into_answer(key))
     }
 
     /// Returns the requested page, for a command that adds to its rows after it has released the cluster state.
     pub(crate) fn page<R: Serialize>(self, describe: impl Fn(&T) -> R) -> Result<Page<R>, ApiError> {
         let window = Window::requested(self.parameters)?;
-        let matches = self.select(&|item| serialize(&describe(item)))?;
+        let matches = self.select(&|item| serialize(&describe(item)), window.end())?;
         Ok(window.described(&matches, describe))
     }
 
-    /// Returns the items that the caller may see and that pass all filters, in order.
-    fn select(self, render: &dyn Fn(&T) -> Value) -> Result<Vec<T>, ApiError> {
+    /// Returns the items that the caller may see and that pass all filters. The first `needed` are in order.
+    fn select(self, render: &dyn Fn(&T) -> Value, needed: usize) -> Result<Vec<T>, ApiError> {
         if let Some(error) = self.error {
             return Err(error);
         }
@@ -202,7 +194,7 @@ impl<'a, T: 'a> List<'a, T> {
             matches = preferred;
         }
         if let Some(sort) = self.sort {
-            sort(&mut matches);
+            matches = sort(matches, needed);
         }
         Ok(matches)
     }

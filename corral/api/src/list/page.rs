@@ -40,6 +40,11 @@ impl Window {
         Self { first: 0, size: usize::MAX, limit: ListLimit::default() }
     }
 
+    /// Returns the number of rows up to the end of the page.
+    pub(super) const fn end(&self) -> usize {
+        self.first.saturating_add(self.size)
+    }
+
     pub(super) fn rendered<T>(&self, matches: &[T], render: impl Fn(&T) -> Value) -> Page<Value> {
         let rows = self.select(matches).map(render).inspect(|row| self.limit.add(row));
         Page { count: matches.len(), rows: rows.collect() }

@@ -1,5 +1,7 @@
 //! Commands that take, list, test and delete backups.
 
+use std::cmp::Reverse;
+
 use corral_model::{
     Backup, BackupAssignment, BackupCommand, BackupId, BackupState, Notes, Resource as _, Role, Transaction,
     VolumeCommand, VolumeId,
@@ -76,6 +78,7 @@ pub(crate) const COMMANDS: &[Command] = &[
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, owners) = (request.world, request.owners_by(&["id", "virtualmachineid"])?);
+    let is_newest_first = request.parameters.flag("corralnewestfirst", false);
     List::owned(request, owners, world.backups.specs(), |(_, backup)| backup.account)
         .ids(|&(id, _)| id)
         .reference("zoneid", |_| Some(world.zone()?.0))
@@ -87,8 +90,10 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
             let vm_name = world.vms.spec(backup.vm).map_or(&backup.vm_name, |vm| &vm.name);
             keyword.is_in(&[&backup.name, vm_name, answer::state(world, id).0])
         })
-        .sorted_by(|&(id, _)| (backup_position(world, id), id))
-        .reversed_if(request.parameters.flag("corralnewestfirst", false))
+        .sorted_by(move |&(id, _)| {
+            let position = (backup_position(world, id), id);
+            (is_newest_first.then_some(Reverse(position)), position)
+        })
         .answer("backup", |&(id, backup)| answer::backup(request, id, backup))
 }
 
