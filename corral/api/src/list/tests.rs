@@ -13,7 +13,7 @@ use crate::fuzz::caller;
 use crate::list_limit::ListLimit;
 use crate::parameters::Parameters;
 
-/// Lists the numbers below 100, each with the tag `aB=c`. Returns the answer or the error's code, and how many rows were
+/// Sorts and lists the numbers below 100, each with the tag `aB=c`. Returns the answer or the error's code, and how many rows were
 /// rendered.
 fn list_numbers(query: &str, limit: &ListLimit) -> (Value, usize) {
     let pairs: Vec<_> = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
@@ -28,7 +28,8 @@ fn list_numbers(query: &str, limit: &ListLimit) -> (Value, usize) {
     };
     let (rendered, notes) =
         (Cell::new(0), Notes { tags: [("aB".into(), "c".into())].into(), ..Notes::default() });
-    let list = List::public(&request, (0..100).map(|number: u128| (number, &notes)))
+    let list = List::public(&request, (0..100).map(|at: u128| (at * 37 % 100, &notes)))
+        .sorted_by(|&(number, _)| number)
         .ids(|&(number, _)| uuid::Uuid::from_u128(number))
         .tags(|&(_, notes)| Some(notes))
         .name_and_keyword(&[]);
@@ -49,6 +50,14 @@ fn list_renders_only_its_page_unless_a_filter_reads_the_response() {
     assert_eq!(listed("page=4&pagesize=1"), (row(100, "3"), 1));
     assert_eq!(listed("page=2&pagesize=1&keyword=7"), (row(19, "17"), 101));
     assert_eq!(listed("keyword=7&id=00000000-0000-0000-0000-000000000007"), (row(1, "7"), 2));
+}
+
+#[test]
+fn pages_hold_all_rows_in_order() {
+    let page =
+        |page| listed(&format!("page={page}&pagesize=7")).0["x"].as_array().cloned().unwrap_or_default();
+    let expected = (0..100).map(|number| json!({ "name": number.to_string() }));
+    assert_eq!(Vec::from_iter((1..=16).flat_map(page)), Vec::from_iter(expected));
 }
 
 #[test]
