@@ -130,7 +130,7 @@ const plotStart = async (user) => /from (\S+) to/.exec(await user.main.getByRole
 export async function hostFailure(user, cloud, browser) {
   // The earlier host of a migrated VM keeps its samples, so its plots would not start again.
   const migrated = (await cloud.list("listEvents", { type: "VM.MIGRATE" })).map(({ resourceid }) => resourceid);
-  const { id, name, hostid } = await cloud.waitFor("listVirtualMachines", { name: "worker", state: "Running" }, (vm) => !migrated.includes(vm.id));
+  const { id, name, hostid } = await cloud.waitFor("listVirtualMachines", { state: "Running" }, (vm) => /^worker-[345]$/.test(vm.name) && !migrated.includes(vm.id));
   const host = cloud.agents.find(({ id }) => id === hostid);
   cloud.file("ipmitool", IPMITOOL, 0o700);
   const power = cloud.file("power", "on");
