@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use corral_model::{
     DesiredState, Epoch, EventKind, Failure, FailureKind, GuestState, HostId, Interruption, JobOutcome,
-    MigrationState, ROOT_DEVICE, RemovedVm, Resource as _, Seed, TargetState, Transaction, Vm, VmAllocation,
+    MigrationState, ROOT_DEVICE, RemovedVm, Resource as _, Seed, StartCause, TargetState, Transaction, Vm, VmAllocation,
     VmCommand, VmEvents, VmId, VmState, VolumeAllocation, VolumeCommand, VolumeLocation, VolumeSpec,
     VolumeState, World, ZoneId, path,
 };
@@ -434,11 +434,17 @@ impl VmPlanner<'_, '_> {
     }
 
     /// Checks the progress of a job that starts a VM. The job succeeds once the VM is running. It fails if
-    /// the start is stuck and other jobs are queued behind it. `reported` is the state that the host reports
-    /// for the VM's latest start.
+    /// the start is stuck, and other jobs or the user who asked for it would wait without a message. `reported` is the
+    /// state that the host reports for the VM's latest start.
     pub(super) fn await_start(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, reported: Option<&GuestState>) {
         // During a reboot, the old epoch still runs while it shuts down.
         let has_new_epoch = job.record.begun.is_none_or(|begun| vm.allocation.epoch >= begun);
+        // A failed deployment would leave a VM that its client does not know of, so that job waits.
+        let was_refused_late = matches!(job.command, VmCommand::Start { .. } | VmCommand::Reboot { .. })
+            && !job.record.is_for_down
+            && has_new_epoch
+            && owed_start(self.world, vm) == Some(StartCause::Unready);
+        let must_not_wait = was_refused_late || !job.queued.is_empty() || self.queue.awaited.contains(&vm.id);
         if reported == Some(&GuestState::Running) && has_new_epoch {
             let is_reboot = job.command == VmCommand::Reboot { forced: false };
             let recorded = self.record_timeout(vm, EventKind::Restarted, |_| is_reboot);
@@ -446,12 +452,8 @@ impl VmPlanner<'_, '_> {
         } else if is_power_off_queued(job) && self.is_stalled(vm) {
             let text = "the host made no progress on this command, so the command was abandoned in favor of a later command to power off the VM";
             self.fail(job, vm, FailureKind::Host, text.into());
-        } else if let Some(text) = (!job.queued.is_empty() || self.queue.awaited.contains(&vm.id))
-            .then(|| self.start_obstacle(vm))
-            .flatten()
-        {
-            // Fail the job so that it does not block the VM's later jobs. The VM still starts once there is
-            // capacity, unless the next job stops it.
+        } else if let Some(text) = must_not_wait.then(|| self.start_obstacle(vm)).flatten() {
+            // The VM still starts once the obstacle is gone, unless the next job stops it.
             self.fail(job, vm, FailureKind::NoRoom, text);
         } else if !has_new_epoch && matches!(self.desired_state(vm), Some(DesiredState::Run { .. })) {
             // After a restore from a backup, the controller has adopted a running instance of the VM. It must

@@ -136,3 +136,21 @@ fn vm_waits_for_a_late_bridge_without_using_up_its_restarts() {
         assert_eq!((cloud.hosts_of(vm), cloud.world().vms.status(vm).unwrap().failures), (vec![1], 0));
     }
 }
+
+#[test]
+fn start_fails_with_the_cause_if_the_host_finds_its_bridge_missing() {
+    let (mut cloud, _, vm) = lan_cloud();
+    cloud.submit(vm, &VmCommand::Stop { forced: true });
+    cloud.settle();
+    let start = cloud.submit(vm, &VmCommand::Start { host: None });
+    cloud.control();
+    cloud.hosts.values_mut().nth(1).unwrap().next_start_fails = true;
+    cloud.step_agents(true);
+    cloud.hosts.values_mut().for_each(|host| host.networking.kernel.lacks_bridge = true);
+    cloud.step_agents(true);
+    cloud.settle();
+    assert!(cloud.error_of(start).contains("lack the bridge"), "{}", cloud.error_of(start));
+    cloud.set_bridges([false, true, false]);
+    cloud.settle();
+    assert_eq!(cloud.hosts_of(vm), [1]);
+}
