@@ -127,6 +127,18 @@ fn operator_lets_a_waiting_election_continue() {
 }
 
 #[test]
+fn accepting_a_loss_fails_without_a_quorum() {
+    let mut ensemble = create(3);
+    found(&mut ensemble);
+    spawn(&mut ensemble, &[1]);
+    eventually("the command reaches the member, and fails", || {
+        let output = histories(&ensemble, &["--accept-loss", "--yes"]);
+        let is_refused = !output.status.success() && output_text(&output).contains("nothing was changed");
+        if is_refused { Ok(()) } else { Err(format!("{output:?}")) }
+    });
+}
+
+#[test]
 fn loss_is_not_accepted_for_a_member_that_merely_cannot_reach_a_serving_voter() {
     let mut ensemble = create(3);
     found(&mut ensemble);
