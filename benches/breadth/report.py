@@ -62,9 +62,13 @@ class Run:
         file.write_text(json.dumps(dataclasses.asdict(self), indent=1) + "\n")
 
     @classmethod
-    def load(cls, file: Path) -> Run:
-        saved = json.loads(file.read_text())
-        return cls(**saved | {"rows": [Row(**row | {"cost": Cost(**row["cost"])}) for row in saved["rows"]]})
+    def load(cls, files: Sequence[Path]) -> Run:
+        """Joins saved runs of one input. A row of a later file replaces the same row of an earlier one."""
+        saved = [json.loads(file.read_text()) for file in files]
+        if len({(it["seed"], it["scale"], it["machine"]) for it in saved}) > 1:
+            raise SystemExit("breadth: the files differ in their seed, scale or machine; repeat a run with --seed")
+        rows = (Row(**row | {"cost": Cost(**row["cost"])}) for it in saved for row in it["rows"])
+        return cls(**saved[0] | {"rows": list({(it.title, it.shape, it.factor, it.peer): it for it in rows}.values())})
 
     def ours(self, like: Row, factor: int) -> Row | None:
         """Returns the product's own successful measurement of the same feature and shape."""

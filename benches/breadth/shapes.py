@@ -92,4 +92,38 @@ def acls(random: Random, amount: float) -> Tree:
     return forest(round(10_000 * amount), draw(200, 1000), draw(20, 100), draw(6, 16), draw(60, 140), draw(1, 3))
 
 
-SHAPES = (wide, bushy, deep, chain, values, acls)
+def topics(random: Random, amount: float) -> Tree:
+    """Like Kafka's topics: each has a directory of partitions, and each partition has one child."""
+    partitions = random.randint(3, 50)
+
+    def parent(number: int) -> int:
+        place = (number - 1) % (2 + 2 * partitions)
+        return 0 if place == 0 else number - 1 if place % 2 else number - place + 1
+
+    form = f"in topics of {partitions} partitions"
+    return Tree(round(30_000 * amount), form, parent, random.randint(8, 30), random.randint(20, 90))
+
+
+def names(random: Random, amount: float) -> Tree:
+    """Like ClickHouse's tables: a few directories that grow, with long names and almost no data."""
+    count = random.randint(3, 30)
+
+    def parent(number: int) -> int:
+        return 0 if number <= count else 1 + number % count
+
+    return Tree(round(30_000 * amount), f"in {count} directories", parent, random.randint(100, 200), 0)
+
+
+def ragged(random: Random, amount: float) -> Tree:
+    """Equal subtrees, in which a few znodes have most of the children, and the leaves have any depth."""
+    subtree, name_length, value_length = random.randint(1000, 3000), random.randint(6, 16), random.randint(60, 600)
+    places = [0, *(int(place * random.random() ** 2) for place in range(1, subtree))]
+
+    def parent(number: int) -> int:
+        place = (number - 1) % subtree
+        return number - place + places[place] if place else 0
+
+    return Tree(round(30_000 * amount), f"in ragged subtrees of {subtree:,}", parent, name_length, value_length)
+
+
+SHAPES = (wide, bushy, deep, chain, values, acls, topics, names, ragged)
