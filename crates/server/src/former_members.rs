@@ -13,7 +13,8 @@ use zabra_node::{Use, Visitor};
 use zabra_tree::{NamespaceDefinition, Namespaces, Tree};
 
 use crate::quorum;
-use crate::state::{Conn, Core};
+use crate::state::Core;
+use crate::state::conns::Conn;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

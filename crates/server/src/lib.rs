@@ -61,7 +61,8 @@ pub use reload::{ReloadTrigger, Reloader};
 pub use replication::Replication;
 pub use server::trial::{try_ports, try_recovery};
 pub use server::{Pages, Recovery, Server, StartError, Stopped};
-pub use state::{Actor, ArchiveProgress, ConfigLoader};
+pub use state::feed::{Actor, ArchiveProgress};
+pub use state::settings::ConfigLoader;
 pub use test_hooks::Standing;
 pub use zabra_admin_api::{
     ArchiveState, ArchiveStatus, ArchiveVerification, OpenPort, ReloadReport, SettingChange, VerifyMethod,

@@ -26,7 +26,8 @@ use self::shares::{
     is_exempt, measured_max, member_pool, member_share, socket_reserve,
 };
 use crate::options;
-use crate::state::{Core, MemoryGuard};
+use crate::state::Core;
+use crate::state::memory::MemoryGuard;
 
 /// A file in the data directory that exists while the guard stops the tree, so that a restart does not exempt it.
 const MARKER: &str = "memory-limit-reached";

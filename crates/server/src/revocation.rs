@@ -13,7 +13,8 @@ use zabra_net::transport::{WriteHalf, run_blocking};
 use zabra_tls::{Peer, Untrusted};
 use zabra_types::Identity;
 
-use crate::state::{Conn, Core};
+use crate::state::Core;
+use crate::state::conns::Conn;
 
 /// Checks a connection against the current settings and JAAS file. Returns false if that closed it. Runs when the
 /// connection opens, after each of its logins, and after each change. May read the JAAS file.

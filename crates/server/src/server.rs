@@ -43,9 +43,11 @@ use crate::quorum::TransferFailure;
 use crate::quorum::files::BackUpError;
 use crate::quorum::founding::{Evidence, Founding};
 use crate::reload::{self, Reloader};
-use crate::state::{
-    self, ClientPortKind, ConfigLoader, Core, CoreParts, Ensemble, FlushWorker, Flusher, ServingState,
-};
+use crate::state::conns::{ClientPortKind, FlushWorker, Flusher};
+use crate::state::ensemble::Ensemble;
+use crate::state::serving::ServingState;
+use crate::state::settings::ConfigLoader;
+use crate::state::{self, Core, CoreParts};
 use crate::stats::millis;
 use crate::{audit, background, options, quorum};
 

@@ -8,7 +8,7 @@ use zabra_zab::Role;
 
 use crate::quorum;
 use crate::server::Server;
-use crate::state::Conn;
+use crate::state::conns::Conn;
 
 /// A server's current role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

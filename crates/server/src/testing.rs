@@ -13,7 +13,9 @@ use zabra_tree::Tree;
 use zabra_types::{ServerId, SessionId, WallTime, Xid, Zxid};
 
 use crate::options;
-use crate::state::{Core, CoreParts, Flusher, ServingState};
+use crate::state::conns::Flusher;
+use crate::state::serving::ServingState;
+use crate::state::{Core, CoreParts};
 
 /// Creates an ensemble member. Server numbers start at 1.
 pub(crate) fn server(number: i64, edit: impl FnOnce(&mut Config)) -> Arc<Core> {

@@ -19,7 +19,10 @@ use super::events::Delivery;
 use super::reads::Replies;
 use super::sessions;
 use crate::audit;
-use crate::state::{Conn, ConnsToFlush, Core, FeedQueue, Origin, ServingState};
+use crate::state::Core;
+use crate::state::conns::{Conn, ConnsToFlush};
+use crate::state::feed::FeedQueue;
+use crate::state::serving::{Origin, ServingState};
 use crate::stats::{BufferedMeter, Distribution, ServerStats, Tally, millis};
 
 /// The work to do after a batch of transactions has been applied and all locks have been released: writing

@@ -6,7 +6,8 @@ use tracing::warn;
 use zabra_node::{ConnId, Deliver};
 use zabra_types::{EventType, Identity};
 
-use crate::state::{ConnsToFlush, Core};
+use crate::state::Core;
+use crate::state::conns::ConnsToFlush;
 
 /// Appends watch events to the connections' output buffers and records which connections must be flushed.
 pub(crate) struct Delivery<'a> {

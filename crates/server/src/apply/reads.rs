@@ -15,7 +15,9 @@ use zabra_proto::{
 use zabra_tree::Tree;
 use zabra_types::{KeeperError, Xid, Zxid};
 
-use crate::state::{ClientMemory, Conn, Core, Outbox, RESERVED_LEN_MAX};
+use crate::state::Core;
+use crate::state::conns::{Conn, Outbox, RESERVED_LEN_MAX};
+use crate::state::memory::ClientMemory;
 use crate::stats::Tally;
 
 /// Size of a frame's length prefix, which statistics exclude.

@@ -5,7 +5,7 @@ use zabra_node::ConnId;
 use zabra_proto::{ConnectResponse, begin_frame, end_frame};
 use zabra_types::SessionId;
 
-use crate::state::{Conn, Connections};
+use crate::state::conns::{Conn, Connections};
 use crate::stats::ServerStats;
 
 /// The log target for this module. It reuses the target of the connection handshake, so that a log filter for

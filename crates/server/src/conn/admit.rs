@@ -14,7 +14,8 @@ use super::limited::{Allowance, Hold};
 use super::locks::BatchLocks;
 use super::write::refuse_large;
 use crate::apply::reads::Replies;
-use crate::state::{Conn, Core};
+use crate::state::Core;
+use crate::state::conns::Conn;
 use crate::stats::{Tally, millis};
 
 /// The result of processing a connection's input.

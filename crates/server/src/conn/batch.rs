@@ -12,7 +12,8 @@ use zabra_types::{Identity, KeeperError, Xid, Zxid};
 use super::locks::BatchLocks;
 use crate::apply::reads::{self, LazyWatchLock, Replies};
 use crate::audit;
-use crate::state::{Conn, Core, Outbox, RESERVATION_LEN_MIN};
+use crate::state::Core;
+use crate::state::conns::{Conn, Outbox, RESERVATION_LEN_MIN};
 use crate::stats::Tally;
 
 /// The number of nodes that listings may visit before the batch ends and releases the tree. A filtered or paged

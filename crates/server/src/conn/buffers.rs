@@ -2,7 +2,8 @@
 
 use std::cell::RefCell;
 
-use crate::state::{IDLE_CAPACITY, ListingBuffer};
+use crate::state::conns::IDLE_CAPACITY;
+use crate::state::database::ListingBuffer;
 
 /// The maximum number of bytes read from the socket at once, before replies are sent.
 const READ_CHUNK: usize = 64 * 1024;

@@ -6,7 +6,10 @@ use std::time::Duration;
 use zabra_system::Clock;
 use zabra_types::SessionId;
 
-use crate::state::{Conn, Core, Lifecycle, LostConnectionRecord};
+use crate::state::Core;
+use crate::state::conns::Conn;
+use crate::state::journal::LostConnectionRecord;
+use crate::state::lifecycle::Lifecycle;
 
 /// The reason a connection was closed.
 #[derive(Debug)]

@@ -3,7 +3,8 @@
 use zabra_node::Dialect;
 use zabra_proto::{FrameError, OpClass, OpCode, Reader, RequestHeader, SplitFrame, split_frame};
 
-use crate::state::{Conn, Core};
+use crate::state::Core;
+use crate::state::conns::Conn;
 
 /// Splits off a frame that exceeds `jute.maxbuffer` if it is a multi-read for which the connection's dialect has
 /// a higher limit. Otherwise returns `error`.

@@ -12,7 +12,9 @@ use super::closed::Closed;
 use super::memory::admits_session;
 use crate::apply::sessions::{close_previous_connection, send_connect_response};
 use crate::quorum;
-use crate::state::{Conn, Connections, Core, Origin, ServingState, Waiter};
+use crate::state::Core;
+use crate::state::conns::{Conn, Connections};
+use crate::state::serving::{Origin, ServingState, Waiter};
 use crate::stats::ServerStats;
 
 /// The usual upper bound on the duration of a leader election. New clients wait up to this long for a leader.

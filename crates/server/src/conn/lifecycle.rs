@@ -16,7 +16,9 @@ use super::closed::{Closed, note_closed};
 use super::task::run;
 use crate::operator::admin::{client_port, sasl};
 use crate::revocation;
-use crate::state::{Conn, ConnectionPermit, Core, Incoming};
+use crate::state::Core;
+use crate::state::admission::ConnectionPermit;
+use crate::state::conns::{Conn, Incoming};
 
 /// The time allowed for a closing connection to send its remaining output.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);

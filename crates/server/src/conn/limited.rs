@@ -13,7 +13,9 @@ use super::closed::Closed;
 use super::memory::{admits_restored_watches, admits_watches};
 use super::turns::frames;
 use crate::apply::reads;
-use crate::state::{Conn, Database, Limits, ReadAheadBuffer, limited_client};
+use crate::state::admission::{Limits, ReadAheadBuffer, limited_client};
+use crate::state::conns::Conn;
+use crate::state::database::Database;
 use crate::stats::ServerStats;
 
 /// The reason why a limit rule delays a request.

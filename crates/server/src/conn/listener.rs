@@ -15,7 +15,9 @@ use zabra_net::transport::{OpenError, PortSecurity, Security, Stream, limit_unse
 
 use super::serve;
 use crate::audit;
-use crate::state::{ClientPortKind, ConnectionPermit, Core, Endpoints, Incoming, LimitReached, ListedPort};
+use crate::state::Core;
+use crate::state::admission::{ConnectionPermit, LimitReached};
+use crate::state::conns::{ClientPortKind, Endpoints, Incoming, ListedPort};
 use crate::stats::ServerStats;
 
 /// Delay before retrying after `accept` fails, for example because file descriptors have run out.

@@ -4,7 +4,9 @@ use parking_lot::MutexGuard;
 use zabra_tree::Tree;
 
 use crate::quorum;
-use crate::state::{Core, Database, ServingState, TreeReadGuard};
+use crate::state::Core;
+use crate::state::database::{Database, TreeReadGuard};
+use crate::state::serving::ServingState;
 use zabra_system::Clock;
 use zabra_types::WallTime;
 

@@ -6,7 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use zabra_tree::Tree;
 use zabra_types::WatcherType;
 
-use crate::state::{Conn, Core, Endpoints};
+use crate::state::Core;
+use crate::state::conns::{Conn, Endpoints};
 
 /// The number of watched paths up to which a connection is among the last to be refused.
 const FEW_WATCHES: usize = 100;

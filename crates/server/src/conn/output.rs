@@ -10,7 +10,9 @@ use zabra_net::transport::{Writer, limit_unsent, unlimit_unsent};
 use super::buffers::{SPARE_CAPACITY_MAX, keep_spare, swap_with_spare};
 use super::send_buffer::SendBuffer;
 use super::xid64::Xid64;
-use crate::state::{Conn, Core, IDLE_CAPACITY, LARGE_TRANSFER_LEN, Outbox};
+use crate::state::Core;
+use crate::state::conns::{Conn, IDLE_CAPACITY, Outbox};
+use crate::state::memory::LARGE_TRANSFER_LEN;
 
 /// The output in KiB from which a client counts as a bulk reader. The sockets of a client that reads nothing take less.
 const BULK_KIB: u16 = 1024;

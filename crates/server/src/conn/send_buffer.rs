@@ -4,7 +4,7 @@ use std::io::{self, IoSlice};
 
 use zabra_node::SharedDataInsert;
 
-use crate::state::{IDLE_CAPACITY, inserts_len};
+use crate::state::conns::{IDLE_CAPACITY, inserts_len};
 
 /// The maximum number of slices in one vectored write.
 const SLICES: usize = 16;

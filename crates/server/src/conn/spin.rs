@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use zabra_node::ConnId;
 
-use crate::state::BusyPoll;
+use crate::state::scheduling::BusyPoll;
 
 thread_local! {
     /// The connection whose input this thread handled last.

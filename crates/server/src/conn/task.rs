@@ -30,7 +30,10 @@ use super::wait::{Pause, Wait};
 use super::xid64::Xid64;
 use crate::operator::admin::client_port;
 use crate::operator::four_letter;
-use crate::state::{Conn, Core, Outbox, ReadAheadBuffer, ThrottleGuard, Ticket, yield_to_backlog};
+use crate::state::Core;
+use crate::state::admission::{ReadAheadBuffer, ThrottleGuard};
+use crate::state::conns::{Conn, Outbox};
+use crate::state::scheduling::{Ticket, yield_to_backlog};
 
 /// The interval between attempts to write to a client that has stopped reading its replies. If the server has
 /// also paused reading from that client, a successful write is the only way to detect that the client is alive.

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use super::admit::{self, AfterBatch};
 use super::handshake::{self, Stage};
 use super::send_buffer::SendBuffer;
-use crate::state::{ClientPortKind, Conn, Core, Incoming, Outbox};
+use crate::state::Core;
+use crate::state::conns::{ClientPortKind, Conn, Incoming, Outbox};
 
 /// A test client whose connection is registered with the server but has no socket.
 pub(crate) struct Client {

@@ -17,7 +17,9 @@ use std::time::{Duration, Instant};
 
 use zabra_proto::{OpClass, OpCode};
 
-use crate::state::{Conn, Core, PacedTurn, Reservation, Ticket};
+use crate::state::Core;
+use crate::state::conns::Conn;
+use crate::state::scheduling::{PacedTurn, Reservation, Ticket};
 
 /// The number of requests, arriving together, that makes a connection greedy.
 const GREEDY_FRAMES: usize = 8;

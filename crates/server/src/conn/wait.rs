@@ -5,7 +5,7 @@ use tokio::time::Instant;
 use super::limited::Hold;
 use super::output::Backlog;
 use super::turns::Start;
-use crate::state::ThrottleGuard;
+use crate::state::admission::ThrottleGuard;
 
 /// The reason why a connection's buffered requests cannot be handled yet.
 #[derive(Debug, Default)]
@@ -112,7 +112,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::state::Throttler;
+    use crate::state::admission::Throttler;
 
     const SECOND: Duration = Duration::from_secs(1);
     const EMPTY: Backlog = Backlog { is_full: false, has_requests_in_flight: false };

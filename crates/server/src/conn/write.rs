@@ -12,7 +12,9 @@ use super::batch::{Batch, Flow, queue_bare_error};
 use super::closed::Closed;
 use crate::apply::reads::Replies;
 use crate::audit::PendingAudit;
-use crate::state::{Conn, Core, Origin, RESERVED_LEN_MAX, ServingState, Waiter};
+use crate::state::Core;
+use crate::state::conns::{Conn, RESERVED_LEN_MAX};
+use crate::state::serving::{Origin, ServingState, Waiter};
 use crate::stats::{ServerStats, millis};
 
 impl Batch<'_> {

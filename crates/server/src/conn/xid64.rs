@@ -10,7 +10,9 @@ use zabra_node::SharedDataInsert;
 use zabra_proto::{ConnectResponse, Xid64Request, Xid64Translator};
 
 use crate::apply::sessions::send_connect_response;
-use crate::state::{Conn, Core, ReadAheadBuffer};
+use crate::state::Core;
+use crate::state::admission::ReadAheadBuffer;
+use crate::state::conns::Conn;
 
 /// A connection's translation of xids. It does nothing unless the client has negotiated 64-bit xids.
 #[derive(Default)]

@@ -18,7 +18,9 @@ use zabra_types::Zxid;
 use super::reserve;
 use super::snapshots::{RateLimitedTree, estimated_len};
 use crate::quorum;
-use crate::state::{Core, Limits, Storage};
+use crate::state::Core;
+use crate::state::admission::Limits;
+use crate::state::storage::Storage;
 
 /// How long a backup on an ensemble member waits until all transactions applied to the tree are also in the
 /// on-disk log.

@@ -15,7 +15,8 @@ use tokio::task::JoinSet;
 
 use crate::apply::commit::{self, DeferredWork};
 use crate::quorum;
-use crate::state::{self, Core, FailOnPanic, ServingState};
+use crate::state::serving::ServingState;
+use crate::state::{self, Core, FailOnPanic};
 
 /// The largest batch that the log thread completes itself.
 const DIRECT_TXNS_MAX: u64 = 32;

@@ -11,7 +11,8 @@ use zabra_types::Zxid;
 
 use super::roll::{roll_log, wait_until_applied};
 use super::snapshots::write_locked;
-use crate::state::{self, Core, SnapshotCause};
+use crate::state::storage::SnapshotCause;
+use crate::state::{self, Core};
 
 /// How long the files must stay unchanged before they are written again, so that `rm -r` or `tar` can finish.
 const SETTLE_TIME: Duration = Duration::from_millis(100);

@@ -6,7 +6,8 @@ use std::time::{Duration, SystemTime};
 use zabra_config::Config;
 use zabra_storage::{KeptLimits, Marker, Replaced, StorageError, prune_kept, space};
 
-use crate::state::{Lifecycle, Storage};
+use crate::state::lifecycle::Lifecycle;
+use crate::state::storage::Storage;
 
 /// Long enough for an operator to notice a missing write after a weekend or a holiday.
 const AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);

@@ -24,7 +24,8 @@ use super::reserve;
 use super::scrub::is_tree_trusted;
 use super::snapshots::{self, Job, RATE_AT_START, RATE_MIN, estimated_len, estimated_len_of};
 use crate::options;
-use crate::state::{Core, SnapshotCause, SnapshotRequest};
+use crate::state::Core;
+use crate::state::storage::{SnapshotCause, SnapshotRequest};
 
 /// How long a member serves after an election before it takes a snapshot. Clients reconnect during this time, and
 /// another election may follow.
@@ -206,7 +207,7 @@ mod tests {
     use super::*;
     use crate::disk::snapshots::{LogVolume, SnapshotScheduler};
     use crate::quorum;
-    use crate::state::Ensemble;
+    use crate::state::ensemble::Ensemble;
     use crate::testing::{create_node, server};
 
     fn core() -> Arc<Core> {

@@ -22,10 +22,10 @@ use super::snapshots::{LogVolume, SnapshotScheduler};
 use super::store::store;
 use crate::apply::commit::DeferredWork;
 use crate::quorum::{self, age_ms};
-use crate::state::{
-    self, BusyPoll, Core, Ensemble, ExclusiveAccess, ExclusiveWork, FailOnPanic, FlushPolicy, LogOp,
-    QueuedTxn, Storage,
-};
+use crate::state::ensemble::Ensemble;
+use crate::state::scheduling::BusyPoll;
+use crate::state::storage::{ExclusiveAccess, ExclusiveWork, FlushPolicy, LogOp, QueuedTxn, Storage};
+use crate::state::{self, Core, FailOnPanic};
 use crate::stats::{BufferedMeter, millis};
 
 /// How often a held log thread checks whether it may continue.

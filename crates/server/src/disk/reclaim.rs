@@ -18,7 +18,8 @@ use zabra_types::Zxid;
 use super::roll::{roll_log, wait_until_applied};
 use super::scrub::is_tree_trusted;
 use super::snapshots::{estimated_len, write_locked};
-use crate::state::{Brake, Core, Storage};
+use crate::state::Core;
+use crate::state::storage::{Brake, Storage};
 
 /// How long to wait for the log to roll over, and then for its transactions to be committed.
 const ROLL_TIMEOUT: Duration = Duration::from_secs(5);

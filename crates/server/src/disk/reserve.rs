@@ -16,7 +16,10 @@ use super::purge::purge_now;
 use super::reclaim::{self, Goal, ReclaimError, room_for_snapshot};
 use super::snapshots::estimated_len;
 use crate::quorum;
-use crate::state::{Core, Limits, Live, Storage};
+use crate::state::Core;
+use crate::state::admission::Limits;
+use crate::state::settings::Live;
+use crate::state::storage::Storage;
 
 const ENABLE_PURGE: &str = ", or remove autopurge.purgeInterval=0 and run zabra reload";
 

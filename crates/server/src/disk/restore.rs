@@ -36,7 +36,8 @@ use super::restore_kept::{NamespaceChoice, NamespaceRefusal, settle_namespaces};
 use super::restore_room::{NoMemory, RestoreRoom};
 use super::{backup, snapshots};
 use crate::options;
-use crate::state::{self, Core, ExclusiveAccess, Storage};
+use crate::state::storage::{ExclusiveAccess, Storage};
+use crate::state::{self, Core};
 use crate::stats::millis;
 
 /// The reason a restore failed. The server keeps serving the old database, unless the error is fatal.

@@ -28,7 +28,9 @@ use zabra_zab::{CloseReason, LearnerData, LearnerPhase, LinkId, Role};
 
 use super::restore::{self, MemberData, RestoreError, RestoreRequest, Restored};
 use super::restore_kept::{keep_server_ids, settle_namespaces};
-use crate::state::{self, Core, Ensemble, ExclusiveAccess};
+use crate::state::ensemble::Ensemble;
+use crate::state::storage::ExclusiveAccess;
+use crate::state::{self, Core};
 use crate::stats::millis;
 use crate::{options, quorum};
 

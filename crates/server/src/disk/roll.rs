@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use zabra_types::Zxid;
 
-use crate::state::{Core, LogOp};
+use crate::state::Core;
+use crate::state::storage::LogOp;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 

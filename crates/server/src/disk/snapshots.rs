@@ -16,7 +16,10 @@ use zabra_tree::Tree;
 use zabra_types::Zxid;
 
 use super::{completion, purge};
-use crate::state::{Core, Database, Live, SnapshotCause, Storage};
+use crate::state::Core;
+use crate::state::database::Database;
+use crate::state::settings::Live;
+use crate::state::storage::{SnapshotCause, Storage};
 use crate::stats::{ServerStats, millis};
 use crate::{options, quorum};
 

@@ -15,7 +15,9 @@ use crate::memory::LoadWatch;
 use crate::options;
 use crate::quorum::namespaces::compared_state;
 use crate::quorum::{self, files};
-use crate::state::{Core, Ensemble, MemoryGuard};
+use crate::state::Core;
+use crate::state::ensemble::Ensemble;
+use crate::state::memory::MemoryGuard;
 use crate::stats::millis;
 
 /// Performs a durable storage operation, and returns the input that reports its result. All earlier writes

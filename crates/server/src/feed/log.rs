@@ -8,7 +8,10 @@ use zabra_proto::{decode_txn, normalize_txn};
 use zabra_storage::{LogReader, ReadError, StorageError, list_snapshots};
 use zabra_types::Zxid;
 
-use crate::state::{Chunk, Core, FeedState, Rules, Storage};
+use crate::state::Core;
+use crate::state::feed::{Chunk, FeedState};
+use crate::state::settings::Rules;
+use crate::state::storage::Storage;
 
 /// The archiver's read position in the on-disk transaction log, kept from one read to the next.
 #[derive(Debug, Default)]

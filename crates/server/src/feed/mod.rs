@@ -22,7 +22,8 @@ use self::log::LogFallback;
 pub use self::origin::FeedOrigin;
 use crate::disk::backup;
 use crate::disk::lookup::{self, Lookup};
-use crate::state::{Actor, ActorCache, ArchiveProgress, Core, Excerpt, FeedState};
+use crate::state::Core;
+use crate::state::feed::{Actor, ActorCache, ArchiveProgress, Excerpt, FeedState};
 
 /// The minimum interval between cleanups of the recorded client identities. A cleanup discards those that
 /// belong to already archived transactions.

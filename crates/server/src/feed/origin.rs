@@ -17,7 +17,9 @@ use zabra_types::{WallTime, Zxid};
 
 use crate::disk::restore::old_files_folder;
 use crate::options;
-use crate::state::{Core, Rules, Storage};
+use crate::state::Core;
+use crate::state::settings::Rules;
+use crate::state::storage::Storage;
 
 /// The size of the largest snapshot that is loaded beside the server's own tree. A larger one might exhaust the
 /// memory of a server that has just been recovered.

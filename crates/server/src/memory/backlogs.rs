@@ -18,7 +18,9 @@ use zabra_types::Now;
 
 use super::shares::{HIGH_PERCENT, MEASURE_DIVISOR, PRESSURE_PERCENT, socket_reserve};
 use super::{CHECK_INTERVAL, LIMIT_INTERVAL, measure_process};
-use crate::state::{Conn, Core, LARGE_TRANSFER_LEN};
+use crate::state::Core;
+use crate::state::conns::Conn;
+use crate::state::memory::LARGE_TRANSFER_LEN;
 
 /// The time after which a client that has neither read nor sent anything counts as stalled.
 const STALL_TIME: Duration = Duration::from_secs(5);

@@ -1,7 +1,7 @@
 //! Divides a memory limit between the tree, sessions and watches. `docs/reference/memory-limit.md` shows how the
 //! shares and the buffers add up.
 
-use crate::state::ClientMaxima;
+use crate::state::memory::ClientMaxima;
 
 /// The process is also measured whenever the tree has grown by this fraction of the limit.
 pub(super) const MEASURE_DIVISOR: u64 = 64;

@@ -29,7 +29,9 @@ use zabra_system::socket_owner;
 use zabra_tree::NodeAcl;
 use zabra_types::{AuthSchemes, Identity, Perms};
 
-use crate::state::{Core, Database, Rules};
+use crate::state::Core;
+use crate::state::database::Database;
+use crate::state::settings::Rules;
 
 /// The user whose password is `admin.consolePassword`.
 pub const CONSOLE_USER: &str = "admin";

@@ -20,7 +20,8 @@ use zabra_system::{Clock, process, version};
 
 use super::observe::metrics::{self, Metric, Value};
 use super::observe::{self, catalog};
-use crate::state::{Core, Storage};
+use crate::state::Core;
+use crate::state::storage::Storage;
 use crate::stats::{DistributionReading, Percentiles, Span};
 
 /// The path of the metrics on every port that serves them.

@@ -15,7 +15,7 @@ use zabra_net::quorum::locate::Locator;
 use zabra_system::Clock;
 use zabra_types::ServerId;
 
-use crate::state::Ensemble;
+use crate::state::ensemble::Ensemble;
 
 const FILE_NAME: &str = "member-addresses.json";
 /// Twice the time for which the DNS server of Kubernetes caches a record.

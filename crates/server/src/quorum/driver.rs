@@ -25,9 +25,10 @@ use super::age::age_ms;
 use super::failover::{self, TransferFailure};
 use super::{integrity, members, namespaces, replacement, requests, role_log};
 use crate::apply::commit::{self, DeferredWork};
-use crate::state::{
-    self, Core, Ensemble, FailOnPanic, LogOp, Member, QueuedTxn, RoleSince, ServingState, Waiter,
-};
+use crate::state::ensemble::{Ensemble, Member, RoleSince};
+use crate::state::serving::{ServingState, Waiter};
+use crate::state::storage::{LogOp, QueuedTxn};
+use crate::state::{self, Core, FailOnPanic};
 use crate::stats::{BufferedMeter, ServerStats, millis};
 
 /// The number of ephemeral znodes from which closing their session takes far longer than sending a packet.

@@ -9,7 +9,9 @@ use zabra_types::ServerId;
 use zabra_zab::{FailoverEvent, Role, TransferCause, TransferError, Trouble};
 
 use super::{requests, role_log};
-use crate::state::{Core, Ensemble, ServingState};
+use crate::state::Core;
+use crate::state::ensemble::Ensemble;
+use crate::state::serving::ServingState;
 use crate::stats::millis;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);

@@ -9,7 +9,8 @@ use zabra_system::chain;
 use zabra_types::ServerId;
 use zabra_zab::IntegrityEvent;
 
-use crate::state::{Core, Storage};
+use crate::state::Core;
+use crate::state::storage::Storage;
 
 /// Passes the integrity markers of the previous run to the Zab state machine.
 pub(super) fn restore_markers(core: &Core) {

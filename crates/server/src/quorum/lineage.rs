@@ -10,7 +10,8 @@ use zabra_system::chain;
 use zabra_types::ServerId;
 use zabra_zab::{Conflict, HistoryStatus, HistoryUpdate, Loss, Waiting};
 
-use crate::state::{Core, Ensemble};
+use crate::state::Core;
+use crate::state::ensemble::Ensemble;
 
 const ACCEPT_LOSS: &str = "zabra ensemble histories --accept-loss";
 

@@ -10,7 +10,10 @@ use zabra_zab::{Membership, Role};
 use super::files::is_same_listener;
 use super::options;
 use crate::options::outstanding_max;
-use crate::state::{Core, Ensemble, ListedPort, ServerSecurity};
+use crate::state::Core;
+use crate::state::conns::ListedPort;
+use crate::state::ensemble::Ensemble;
+use crate::state::security::ServerSecurity;
 
 /// Opens `observerMasterPort`, on which observers connect to a follower, if this server is a follower. Closes
 /// the port in any other role. All servers use the same port number, even if they run on the same machine.

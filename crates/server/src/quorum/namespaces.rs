@@ -10,7 +10,8 @@ use zabra_tree::{Namespaces, Tree};
 use zabra_types::ServerId;
 use zabra_zab::Peer;
 
-use crate::state::{Core, ServingState};
+use crate::state::Core;
+use crate::state::serving::ServingState;
 
 /// Checks that every listed member is up and enforces namespaces. A standalone server always passes.
 ///

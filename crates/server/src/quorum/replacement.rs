@@ -6,7 +6,8 @@ use zabra_tree::Tree;
 use zabra_types::SessionId;
 
 use super::requests;
-use crate::state::{Core, ServingState};
+use crate::state::Core;
+use crate::state::serving::ServingState;
 
 /// Disconnects all clients, puts a [placeholder](Tree::placeholder) in the place of the tree, and returns the tree. The
 /// caller frees it and loads another, so that the server never needs memory for two.

@@ -8,7 +8,8 @@ use zabra_proto::HandOverCause;
 use zabra_types::ServerId;
 use zabra_zab::{CloseReason, LinkId, Peer, Role, Shortcoming, StepDownCause, SyncMode};
 
-use crate::state::{Ensemble, Journal, RoleEnd};
+use crate::state::ensemble::Ensemble;
+use crate::state::journal::{Journal, RoleEnd};
 
 pub(super) fn note_outdated(server: Option<ServerId>, why: Shortcoming, is_refused: bool) {
     let (server, what, advice) = (server.map(ServerId::get), why.description(), why.advice());

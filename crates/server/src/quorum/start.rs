@@ -19,7 +19,9 @@ use super::founding::Evidence;
 use super::sync_store::SyncStore;
 use super::{addresses, driver, files, founding, host_names, integrity, lineage, options, oracle};
 use crate::options::{hash_key, recent_len};
-use crate::state::{self, Core, Journal, Member, Ports};
+use crate::state::ensemble::{Member, Ports};
+use crate::state::journal::Journal;
+use crate::state::{self, Core};
 
 /// Returns the limits on the transaction history kept in memory.
 pub(crate) fn recent_limits(config: &Config) -> RecentLimits {
@@ -56,7 +58,7 @@ pub(crate) fn member(
 
 /// Records when election connections to members end, so that the console can show how long a member is down. Also
 /// records the members that announce a stop.
-fn record_absences(ensemble: Option<&state::Ensemble>, journal: &Journal, inputs: &[Input]) {
+fn record_absences(ensemble: Option<&state::ensemble::Ensemble>, journal: &Journal, inputs: &[Input]) {
     let is_member = |peer| ensemble.is_some_and(|own| own.members().servers.contains_key(peer));
     for input in inputs {
         match input {

@@ -21,7 +21,8 @@ use super::damage::report_if_damaged;
 use super::driver::handle_inputs;
 use super::options::log_sync_share;
 use crate::options;
-use crate::state::{Core, LogSearch};
+use crate::state::Core;
+use crate::state::ensemble::LogSearch;
 use crate::stats::Counter;
 
 /// A learner gets a snapshot if it lacks more than this fraction of the memory limit from earlier epochs.

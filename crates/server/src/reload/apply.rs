@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use zabra_config::Config;
 
 use crate::options;
-use crate::state::{Core, Settings};
+use crate::state::Core;
+use crate::state::settings::Settings;
 
 /// Replaces the settings `old` with `config`.
 pub(super) fn install(core: &Core, old: &Settings, config: Config) {

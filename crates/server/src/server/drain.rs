@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use crate::state::Connections;
+use crate::state::conns::Connections;
 use crate::stats::ServerStats;
 
 /// The interval at which shutdown checks whether all connections or requests have drained.

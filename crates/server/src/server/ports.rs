@@ -9,7 +9,7 @@ use zabra_net::port::{self, ListeningPort};
 use zabra_system::processes;
 
 use super::StartError;
-use crate::state::ClientPortKind;
+use crate::state::conns::ClientPortKind;
 
 /// Binds a client port, if it is configured.
 pub(super) fn bind_clients(

@@ -7,7 +7,7 @@ use zabra_storage::{Disk, DryRunDisk};
 
 use super::{StartError, load_data, ports};
 use crate::memory;
-use crate::state::ClientPortKind;
+use crate::state::conns::ClientPortKind;
 
 /// Binds and closes the ports that a start needs, except those for which `is_taken_over` returns true. Must be called
 /// inside a tokio runtime.

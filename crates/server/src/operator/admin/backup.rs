@@ -25,7 +25,9 @@ use crate::disk::restore_kept::NamespaceChoice;
 use crate::disk::{restore, restore_ensemble, snapshots};
 use crate::operator::authority::{Denial, Download, Permit, Restore};
 use crate::operator::namespaces::missing_parts;
-use crate::state::{Core, Live, Storage};
+use crate::state::Core;
+use crate::state::settings::Live;
+use crate::state::storage::Storage;
 
 /// The warning that sequence numbers can repeat after an ensemble restore. The leader copies the current
 /// sequence counters before it writes the restored snapshot, so any numbers that it assigns to clients during

@@ -15,7 +15,8 @@ use zabra_zab::Role;
 use super::json::{Fields, fields};
 use super::request::Parameters;
 use crate::operator::authority::{Operate, Permit};
-use crate::state::{Core, TemporaryRule};
+use crate::state::Core;
+use crate::state::admission::TemporaryRule;
 use crate::{audit, quorum};
 
 /// The lifetime of a temporary rule in seconds, unless the request gives one.

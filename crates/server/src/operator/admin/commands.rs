@@ -23,7 +23,9 @@ use crate::operator::observe::clients::{ClientView, clients};
 use crate::operator::observe::metrics::{self, FlatValue};
 use crate::operator::observe::sessions::{self, GlobalSessions, TrackedSessions};
 use crate::operator::observe::{self, configuration, sizes, watches};
-use crate::state::{ClientPortKind, Connections, Core, Storage};
+use crate::state::Core;
+use crate::state::conns::{ClientPortKind, Connections};
+use crate::state::storage::Storage;
 use crate::stats::{SizesReading, Span};
 
 /// An admin command.

@@ -7,7 +7,8 @@ use zabra_zab::Role;
 use super::json::{Fields, fields};
 use super::request::Parameters;
 use crate::operator::observe::ensemble::learners;
-use crate::state::{Core, Ensemble};
+use crate::state::Core;
+use crate::state::ensemble::Ensemble;
 
 /// Reports the current leader.
 pub(super) fn leader(core: &Core, _: &Parameters) -> Fields {

@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, header};
 use zabra_net::Peer;
 use zabra_types::Identity;
 
-use crate::state::LoginSource;
+use crate::state::security::LoginSource;
 
 /// Headers that indicate a request was forwarded by a proxy.
 const FORWARDING: [&str; 4] = ["x-forwarded-for", "x-forwarded-host", "x-real-ip", "forwarded"];

@@ -23,7 +23,8 @@ use zabra_net::sasl::{ClientLogins, IncomingLogin, LoginFailure, LoginStep};
 use super::json::fields;
 use super::{CommandResponse, access, origin};
 use crate::audit;
-use crate::state::{Core, SaslExchange};
+use crate::state::Core;
+use crate::state::security::SaslExchange;
 
 const SCHEME: &str = "sasl";
 const PATH: &str = "/commands/sasl";

@@ -15,7 +15,8 @@ use super::json::{Fields, fields};
 use super::request::Parameters;
 use crate::disk::lookup::{self, Lookup};
 use crate::operator::observe;
-use crate::state::{Core, Endpoints};
+use crate::state::Core;
+use crate::state::conns::Endpoints;
 use crate::{options, quorum};
 
 /// Each transaction that the parameter `history` names costs a scan of one log file.

@@ -15,7 +15,8 @@ use zabra_config::Config;
 
 use super::authority::{Entrance, ListPaths, Permit, Requester};
 use super::observe::NOT_SERVING;
-use crate::state::{Conn, Core};
+use crate::state::Core;
+use crate::state::conns::Conn;
 use crate::stats::ServerStats;
 
 /// A supported four-letter word.

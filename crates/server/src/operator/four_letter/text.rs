@@ -17,7 +17,8 @@ use crate::operator::observe::clients::{ClientView, clients};
 use crate::operator::observe::metrics::{self, FlatValue};
 use crate::operator::observe::sessions::{self, GlobalSessions, TrackedSessions};
 use crate::operator::observe::{self, NOT_SERVING, date, escape, sizes, watches};
-use crate::state::{Core, Database};
+use crate::state::Core;
+use crate::state::database::Database;
 use crate::stats::Span;
 
 /// The caller of a word that names znodes. A whitelist can open such a word to everybody, but opens no namespace.

@@ -15,7 +15,7 @@ use zabra_types::SessionId;
 
 use super::session_text;
 use super::tiers::rounded;
-use crate::state::Connections;
+use crate::state::conns::Connections;
 
 /// The interval between samples.
 const PERIOD: Duration = Duration::from_secs(5);

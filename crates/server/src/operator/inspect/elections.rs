@@ -6,7 +6,7 @@ use zabra_types::ServerId;
 use zabra_zab::{Role, StepDownCause};
 
 use super::Inspector;
-use crate::state::{RoleChangeRecord, RoleEnd};
+use crate::state::journal::{RoleChangeRecord, RoleEnd};
 use crate::stats::millis;
 
 /// The maximum number of elections returned.

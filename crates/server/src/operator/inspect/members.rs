@@ -9,7 +9,7 @@ use zabra_types::ServerId;
 use zabra_zab::Role as Part;
 
 use super::Inspector;
-use crate::state::RoleChangeRecord;
+use crate::state::journal::RoleChangeRecord;
 
 /// An ensemble member, as listed in the configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use zabra_types::{Acl, Identity, KeeperError, Perms, SessionId, Stat, Zxid};
 
 use super::walk::walk;
 use super::{Inspector, session_text};
-use crate::state::Conn;
+use crate::state::conns::Conn;
 
 /// The memory that a [`CurrentNode`] takes, apart from its path, data and ACL.
 const NODE_COST: usize = 256;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use zabra_node::ConnId;
 use zabra_system::Clock;
 
-use crate::state::Conn;
+use crate::state::conns::Conn;
 
 /// The minimum period over which a client's request rate is averaged. As long as rates are polled regularly,
 /// the actual period is at most twice this long.

@@ -14,7 +14,8 @@ use super::Inspector;
 use super::busy::{self, BusiestClients};
 use super::ephemerals::EphemeralsCache;
 use super::tiers::{self, Tiers, rounded};
-use crate::state::{Connections, Core};
+use crate::state::Core;
+use crate::state::conns::Connections;
 use crate::stats::{Distribution, DistributionReading, Mark, ServerStats};
 
 /// The interval between samples.

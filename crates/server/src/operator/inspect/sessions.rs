@@ -14,7 +14,7 @@ use zabra_types::SessionId;
 use super::{Inspector, busy, session_text};
 use crate::operator::authority::{ListPaths, Permit};
 use crate::operator::observe::clients::ClientView;
-use crate::state::Conn;
+use crate::state::conns::Conn;
 use crate::stats::{PathLoad, millis};
 
 /// Maximum number of ephemeral or watched paths listed per session.

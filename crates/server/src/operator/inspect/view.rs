@@ -10,7 +10,8 @@ use zabra_types::{EphemeralOwner, Identity, KeeperError, Perms};
 
 use super::Inspector;
 use crate::operator::authority::{ListPaths, Permit};
-use crate::state::{Rules, TreeReadGuard};
+use crate::state::database::TreeReadGuard;
+use crate::state::settings::Rules;
 
 /// The locked tree, and the identities of the caller.
 pub(super) struct View<'a> {

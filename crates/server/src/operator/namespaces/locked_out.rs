@@ -7,7 +7,8 @@ use zabra_node::{Use, Visitor};
 use zabra_tree::{NamespaceDefinition, Namespaces};
 use zabra_types::{AuthSchemes, Identity, SessionId};
 
-use crate::state::{Conn, Core};
+use crate::state::Core;
+use crate::state::conns::Conn;
 use crate::stats::PathLoad;
 
 /// Returns the clients in the order of their sessions. Takes the locks once for each client.

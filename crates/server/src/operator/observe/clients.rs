@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use zabra_types::SessionId;
 
-use crate::state::{ClientPortKind, Conn, ConnStats, Connections};
+use crate::state::conns::{ClientPortKind, Conn, ConnStats, Connections};
 
 /// A point-in-time view of one client connection.
 #[derive(Clone, Debug)]

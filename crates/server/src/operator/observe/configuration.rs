@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use zabra_config::properties::Properties;
 use zabra_config::{Config, Mode, PeerAddress, PeerRole, is_secret, without_pasted_keys};
 
-use crate::state::{Core, Ensemble};
+use crate::state::Core;
+use crate::state::ensemble::Ensemble;
 use crate::stats::millis;
 
 /// The settings in the form that ZooKeeper reports them.

@@ -4,7 +4,8 @@ use zabra_node::ServingRole;
 use zabra_types::ServerId;
 use zabra_zab::{LearnerPhase, LearnerStatus, Role};
 
-use crate::state::{Core, Ensemble};
+use crate::state::Core;
+use crate::state::ensemble::Ensemble;
 
 /// The leader's view of its learners.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -12,7 +12,9 @@ use zabra_zab::{Agreement, Role};
 use super::{catalog, ensemble};
 use crate::operator::authority;
 use crate::quorum;
-use crate::state::{Core, Database, Limits};
+use crate::state::Core;
+use crate::state::admission::Limits;
+use crate::state::database::Database;
 use crate::stats::{
     DistributionReading, Meter, Namespace, Percentiles, ServerStats, Span, SummaryReading, millis,
 };

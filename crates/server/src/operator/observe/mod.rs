@@ -20,7 +20,10 @@ use zabra_admin_api::{Certificate, Role};
 use zabra_config::{Config, MetricsProvider};
 use zabra_node::ServingRole;
 
-use crate::state::{Connections, Core, ServerSecurity, Storage};
+use crate::state::Core;
+use crate::state::conns::Connections;
+use crate::state::security::ServerSecurity;
+use crate::state::storage::Storage;
 use crate::stats::ServerStats;
 
 /// The response to commands while the server is not serving clients.

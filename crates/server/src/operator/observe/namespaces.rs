@@ -6,7 +6,7 @@ use zabra_admin_api::Namespace;
 use zabra_tree::{NamespaceDefinition, Size};
 use zabra_types::Identity;
 
-use crate::state::Database;
+use crate::state::database::Database;
 
 /// Describes the namespaces that `is_wanted` accepts, ordered by name. `show` formats an identity, which can contain a
 /// password's hash.

@@ -10,7 +10,10 @@ use zabra_system::Clock;
 use zabra_types::{Now, SessionId, WallTime};
 
 use crate::operator::authority::{ListPaths, Permit};
-use crate::state::{Connections, Core, Database, ServingState};
+use crate::state::Core;
+use crate::state::conns::Connections;
+use crate::state::database::Database;
+use crate::state::serving::ServingState;
 
 /// Sessions grouped by their current expiry time, earliest first.
 pub(crate) type Expiry = BTreeMap<Now, Vec<SessionId>>;

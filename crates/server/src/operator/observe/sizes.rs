@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use zabra_storage::dir_size;
 
-use crate::state::Storage;
+use crate::state::storage::Storage;
 
 /// The data directories and their sizes.
 #[derive(Clone, Debug, PartialEq, Eq)]

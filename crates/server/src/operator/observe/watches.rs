@@ -4,7 +4,8 @@ use zabra_node::{WatchCursor, WatchOrder};
 use zabra_types::SessionId;
 
 use crate::operator::authority::{ListPaths, Permit};
-use crate::state::{Connections, Database};
+use crate::state::conns::Connections;
+use crate::state::database::Database;
 
 /// The totals that `wchs` reports.
 pub(crate) struct WatchSummary {

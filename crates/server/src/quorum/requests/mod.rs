@@ -23,7 +23,8 @@ use zabra_zab::{LinkId, Role, SyncToken, Trouble};
 
 use crate::apply::reads::Replies;
 use crate::apply::sessions;
-use crate::state::{Core, Origin, ServingState, Waiter};
+use crate::state::Core;
+use crate::state::serving::{Origin, ServingState, Waiter};
 use crate::stats::{Tally, millis};
 
 /// Handles a change of this server's role.

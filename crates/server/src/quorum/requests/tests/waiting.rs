@@ -15,7 +15,7 @@ use super::super::on_role_change;
 use super::world::{EPOCH, connect_request, server};
 use crate::conn::serve;
 use crate::options;
-use crate::state::{ClientPortKind, Incoming};
+use crate::state::conns::{ClientPortKind, Incoming};
 
 /// Returns a client that has sent its connect request to a server in leader election.
 async fn waiting_client(core: &std::sync::Arc<crate::state::Core>) -> TcpStream {

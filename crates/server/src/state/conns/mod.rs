@@ -4,6 +4,11 @@
 //! connection's [`Outbox`] and wake that task. If the replies are short and the task is idle, they write them
 //! to the socket themselves.
 
+mod conn_auth;
+mod endpoints;
+mod lease;
+mod socket_flush;
+
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64};
@@ -21,8 +26,10 @@ use zabra_system::Clock;
 use zabra_types::{Identity, Now, SessionId, SessionPassword};
 use zabra_zab::Lease;
 
-use super::conn_auth::ConnAuth;
-use super::lease::SharedLease;
+use self::conn_auth::ConnAuth;
+pub(crate) use self::endpoints::{Endpoints, ListedPort};
+use self::lease::SharedLease;
+pub(crate) use self::socket_flush::{ConnsToFlush, FlushWorker, Flusher};
 
 /// A faster reply makes no difference to a session's expiry.
 const SLOW_ANSWER_MS: u64 = 20;

@@ -7,7 +7,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use super::conns::IDLE_CAPACITY;
+use crate::state::conns::IDLE_CAPACITY;
 
 /// The number of bytes of unprocessed requests that each connection may buffer without using the shared
 /// memory budget.

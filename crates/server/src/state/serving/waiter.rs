@@ -8,10 +8,10 @@ use zabra_node::{ConnectingClient, GateToken, QueuedRead, WriteOutline};
 use zabra_proto::OpCode;
 use zabra_types::Xid;
 
-use super::admission::AdmissionControl;
-use super::conns::Conn;
-use super::memory::SMALL_WRITE_LEN;
 use crate::audit::PendingAudit;
+use crate::state::admission::AdmissionControl;
+use crate::state::conns::Conn;
+use crate::state::memory::SMALL_WRITE_LEN;
 use crate::stats::ServerStats;
 
 /// The client connection and request to reply to, for a request that cannot be answered immediately.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use zabra_config::Listen;
 
-use super::conns::ClientPortKind;
+use crate::state::conns::ClientPortKind;
 
 /// Enforces limits on the number of client connections. A connection counts as soon as it is accepted, so
 /// clients that connect simultaneously cannot exceed a limit.

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use zabra_config::Endpoint;
 
-use super::conns::ClientPortKind;
+use super::ClientPortKind;
 
 /// The state of a client port after the latest reconfig.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,5 +1,10 @@
 //! The limits on how many connections and requests the server accepts.
 
+mod limiter;
+mod limits;
+mod read_ahead;
+mod throttler;
+
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering::Relaxed};
 
 use parking_lot::Mutex;
@@ -8,10 +13,13 @@ use zabra_node::{Admission, ConnectionThrottle};
 use zabra_system::Clock;
 use zabra_types::Now;
 
+use self::limiter::ConnectionLimiter;
+pub(crate) use self::limiter::{ConnectionPermit, LimitReached};
+pub(crate) use self::limits::{Limits, TemporaryRule, limited_client};
+use self::read_ahead::ReadAheadBudget;
+pub(crate) use self::read_ahead::ReadAheadBuffer;
+pub(crate) use self::throttler::{ThrottleGuard, Throttler};
 use super::lifecycle::Lifecycle;
-use super::limiter::ConnectionLimiter;
-use super::read_ahead::ReadAheadBudget;
-use super::throttler::Throttler;
 use crate::options;
 use crate::stats::ServerStats;
 

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 
-use super::conns::Conn;
+use super::Conn;
 
 /// The maximum number of client sockets that the thread producing replies writes to itself. Each write takes
 /// about 4 µs, so other threads handle larger batches to avoid delaying the log thread's next fsync.
@@ -155,9 +155,9 @@ impl Fanout {
 mod tests {
     use tokio::io::AsyncReadExt;
 
-    use super::super::conns::Connections;
-    use super::super::conns::tests::{connected, was_woken};
     use super::*;
+    use crate::state::conns::Connections;
+    use crate::state::conns::tests::{connected, was_woken};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn each_connection_receives_its_bytes_once_when_connections_are_flushed_in_parallel() {

@@ -1,5 +1,8 @@
 //! The tree and its watches.
 
+mod listing_buffer;
+mod stale_watches;
+
 use std::sync::PoisonError;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::thread;
@@ -12,6 +15,8 @@ use zabra_storage::SharedTree;
 use zabra_tree::{EphemeralCursor, Namespaces, NodeAcl, Progress, Tree};
 use zabra_types::{SessionId, WallTime, Zxid};
 
+pub(crate) use self::listing_buffer::ListingBuffer;
+pub(super) use self::stale_watches::StaleWatches;
 use crate::options;
 
 /// The number of znodes or watches that a scan visits before it releases its lock.

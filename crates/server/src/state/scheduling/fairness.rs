@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
 use zabra_node::FairQueue;
 
-use super::conns::Conn;
 use super::cpu_yield::CpuYield;
 use super::storm::StormGate;
 use super::write_window::WriteWindow;
+use crate::state::conns::Conn;
 use crate::stats::Counter;
 
 /// How long turns are enforced after the last sign of competition, in milliseconds.
@@ -172,9 +172,9 @@ impl Drop for Ticket<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::conns::Connections;
-    use super::super::conns::tests::{connected, was_woken};
     use super::*;
+    use crate::state::conns::Connections;
+    use crate::state::conns::tests::{connected, was_woken};
 
     #[tokio::test]
     async fn turn_passes_over_cancelled_tickets_and_goes_round_the_groups() {

@@ -1,13 +1,18 @@
 //! The state that the server needs to authenticate clients, operators and other servers.
 
+mod login_throttle;
+mod sasl_tokens;
+
 use std::sync::Arc;
 
 use zabra_net::sasl::{Logins, SaslLogin};
 use zabra_net::transport::{PortSecurity, Security};
 use zabra_tls::TlsContext;
 
-use super::login_throttle::LoginThrottle;
-use super::sasl_tokens::SaslTokens;
+pub(crate) use self::login_throttle::LoginSource;
+use self::login_throttle::LoginThrottle;
+pub(crate) use self::sasl_tokens::SaslExchange;
+use self::sasl_tokens::SaslTokens;
 use crate::audit::Callers;
 
 /// TLS settings and credentials.

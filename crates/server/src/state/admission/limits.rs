@@ -9,7 +9,7 @@ use tracing::warn;
 use zabra_node::{LimitedClient, Limiter};
 use zabra_types::{LimitRule, Now, SessionId};
 
-use super::conns::{Conn, Connections};
+use crate::state::conns::{Conn, Connections};
 use crate::stats::Counter;
 
 /// The shortest time between two log messages about refused requests.
@@ -62,7 +62,7 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    pub(super) fn new(configured: &zabra_config::Limits) -> Self {
+    pub(in crate::state) fn new(configured: &zabra_config::Limits) -> Self {
         let limits = Self::default();
         limits.change(&Connections::default(), |settings| settings.configured = configured.clone());
         limits

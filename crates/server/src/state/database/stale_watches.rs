@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 use zabra_node::{ConnId, WatchTable};
 use zabra_tree::Progress;
 
-use super::conns::Connections;
-use super::cpu_yield::yield_to_backlog;
+use crate::state::conns::Connections;
+use crate::state::scheduling::yield_to_backlog;
 
 /// The number of watches up to which removing them costs about as much as closing the socket.
 const IMMEDIATE_MAX: usize = 32;

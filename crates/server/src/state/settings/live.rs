@@ -68,7 +68,7 @@ pub(crate) struct Live {
 }
 
 impl Live {
-    pub(super) fn new(config: &Config) -> Self {
+    pub(in crate::state) fn new(config: &Config) -> Self {
         Self {
             current: watch::Sender::new(Settings::new(config.clone())),
             version: AtomicU64::new(0),

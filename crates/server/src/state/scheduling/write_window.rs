@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::conns::Conn;
+use crate::state::conns::Conn;
 
 /// The fixed part of the window, which lets one turn be prepared while the log syncs the earlier ones.
 const SIZE_MIN: u32 = 64;
@@ -135,9 +135,9 @@ impl Drop for Reservation<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::conns::Connections;
-    use super::super::conns::tests::{connected, was_woken};
     use super::*;
+    use crate::state::conns::Connections;
+    use crate::state::conns::tests::{connected, was_woken};
 
     /// Fills the window with writes that take `millis`. Returns their number above the minimum.
     fn commit(window: &WriteWindow, millis: u64) -> u32 {

@@ -12,8 +12,8 @@ use zabra_storage::TxnLog;
 use zabra_types::Zxid;
 use zabra_zab::{StoreOp, Ticket};
 
-use super::busy_poll::BusyPoll;
-use super::serving::ServingState;
+use crate::state::scheduling::BusyPoll;
+use crate::state::serving::ServingState;
 use crate::stats::ServerStats;
 
 /// The number of operations in a full batch.

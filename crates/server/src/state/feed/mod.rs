@@ -4,6 +4,9 @@
 //! The queue is locked after the watches and before any output buffer. The actors and the progress come last
 //! in the lock order.
 
+mod actors;
+mod chunk;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -14,8 +17,10 @@ use zabra_proto::TxnHeader;
 use zabra_system::Clock;
 use zabra_types::{WallTime, Zxid};
 
-use super::actors::Actors;
-use super::chunk::Chunk;
+pub use self::actors::Actor;
+pub(crate) use self::actors::ActorCache;
+use self::actors::Actors;
+pub(crate) use self::chunk::Chunk;
 
 /// The capacity of a chunk in bytes. A larger transaction gets a chunk of its own.
 const CHUNK_LEN: usize = 64 << 10;

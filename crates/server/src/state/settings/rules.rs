@@ -29,7 +29,7 @@ pub(crate) struct Rules {
 }
 
 impl Rules {
-    pub(super) fn new(config: &Config) -> Self {
+    pub(in crate::state) fn new(config: &Config) -> Self {
         let mut access = config.access.clone();
         (access.super_users, access.digest.super_digest) = (SuperUsers::default(), None);
         Self {

@@ -1,5 +1,15 @@
 //! The data directory, and the state of the threads that write to it.
 
+mod disk_allowance;
+mod integrity;
+mod last_backup;
+mod log_queue;
+mod rate_limit;
+mod rewrite;
+mod snapshot_requests;
+mod snapshots;
+mod synced_queue;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -10,15 +20,18 @@ use zabra_config::Config;
 use zabra_net::Suspensions;
 use zabra_storage::{ChangeRecorder, DataDirs, Disk, TrackedDisk};
 
-use super::disk_allowance::DiskAllowance;
-use super::integrity::Integrity;
-use super::last_backup::{self, LastBackup};
-use super::log_queue::LogQueue;
-use super::rate_limit::RateLimit;
-use super::rewrite::Rewrite;
-use super::snapshot_requests::SnapshotRequests;
-use super::snapshots::{LastSnapshot, SnapshotLock};
-use super::synced_queue::SyncedQueue;
+pub(crate) use self::disk_allowance::Brake;
+use self::disk_allowance::DiskAllowance;
+use self::integrity::Integrity;
+use self::last_backup::LastBackup;
+use self::log_queue::LogQueue;
+pub(crate) use self::log_queue::{ExclusiveAccess, ExclusiveWork, FlushPolicy, LogOp, QueuedTxn};
+use self::rate_limit::RateLimit;
+use self::rewrite::Rewrite;
+use self::snapshot_requests::SnapshotRequests;
+pub(crate) use self::snapshot_requests::{SnapshotCause, SnapshotRequest};
+use self::snapshots::{LastSnapshot, SnapshotLock};
+use self::synced_queue::SyncedQueue;
 
 /// The interval between checks of whether a snapshot may start, while snapshots are suspended.
 const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(20);

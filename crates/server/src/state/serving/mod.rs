@@ -1,9 +1,11 @@
 //! The state behind the serving lock.
 
+mod waiter;
+
 use zabra_node::Serving;
 
+pub(crate) use self::waiter::{Origin, Waiter};
 use super::ensemble::Member;
-use super::waiter::Waiter;
 
 /// The state machines for client sessions and ensemble membership.
 #[derive(Debug)]

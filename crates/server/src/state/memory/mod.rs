@@ -1,5 +1,8 @@
 //! Whether the tree is too large to grow, given the memory limits of this server and the other voters.
 
+mod buffer_credit;
+mod client_memory;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 
@@ -7,8 +10,9 @@ use tokio::sync::Notify;
 use zabra_system::allocator::{self, Release};
 use zabra_tree::Tree;
 
-use super::buffer_credit::BufferCredit;
-use super::client_memory::ClientMemory;
+use self::buffer_credit::BufferCredit;
+pub(crate) use self::buffer_credit::LARGE_TRANSFER_LEN;
+pub(crate) use self::client_memory::{ClientMaxima, ClientMemory};
 use crate::stats::{Counter, ServerStats};
 
 const UNLIMITED: u64 = u64::MAX;
