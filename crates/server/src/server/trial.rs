@@ -5,7 +5,8 @@ use std::sync::Arc;
 use zabra_config::{BusyPort, Config, Endpoint};
 use zabra_storage::{Disk, DryRunDisk};
 
-use super::{StartError, load_data, ports};
+use super::recovery::load_data;
+use super::{StartError, ports};
 use crate::memory;
 use crate::state::conns::ClientPortKind;
 
