@@ -14,9 +14,10 @@ use zabra_types::Zxid;
 use crate::disk::extra_snapshots::ExtraSnapshots;
 use crate::disk::guard::DiskGuard;
 use crate::disk::{purge, scrub};
-use crate::quorum::{self, requests};
+use crate::quorum::requests;
 use crate::reload::credentials;
 use crate::state::Core;
+use crate::submit;
 use crate::{former_members, memory, options, sequences};
 
 /// Spawns all background tasks. They run until `stop` becomes true.
@@ -114,7 +115,7 @@ fn expire_batch(core: &Core) -> ExpiryBatch {
     let more_are_due =
         serving_state.serving.sessions().next_deadline().is_some_and(|deadline| deadline <= now);
     let after = serving_state.serving.last_zxid();
-    quorum::release_and_notify(core, serving_state);
+    submit::release_and_notify(core, serving_state);
     ExpiryBatch { more_are_due, last_close: (after != before).then_some(after) }
 }
 
@@ -178,7 +179,7 @@ async fn reap(core: Arc<Core>) {
                 continue;
             }
             serving_state.serving.delete_container(&core.rules.context(&core.db.tree.read()), &path);
-            quorum::release_and_notify(&core, serving_state);
+            submit::release_and_notify(&core, serving_state);
         }
     }
 }

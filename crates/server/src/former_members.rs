@@ -12,9 +12,9 @@ use tracing::info;
 use zabra_node::{Use, Visitor};
 use zabra_tree::{NamespaceDefinition, Namespaces, Tree};
 
-use crate::quorum;
 use crate::state::Core;
 use crate::state::conns::Conn;
+use crate::submit;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -85,7 +85,7 @@ fn close_if_former_member(core: &Core, conn: &Conn, formers: &[NamespaceDefiniti
     let mut serving_state = core.serving_state.lock();
     // A session that owns znodes is global, so its connection ends with the transaction.
     serving_state.serving.evict(&core.rules.context(&core.db.tree.read()), session);
-    quorum::release_and_notify(core, serving_state);
+    submit::release_and_notify(core, serving_state);
 }
 
 /// Returns the name of a namespace that has removed the client, and in which its session owns znodes.

@@ -10,6 +10,7 @@
 //! | `state` | The shared data: tree, watches, connection table, log queue and ensemble membership |
 //! | `apply` | Applies committed transactions, answers reads and delivers watch events |
 //! | `quorum` | Drives the Zab peer, and keeps the membership files |
+//! | `submit` | Passes prepared writes to the log, or to `quorum` in an ensemble |
 //! | `disk` | The log thread, snapshots, purges, backups and restores |
 //! | `feed` | Offers committed transactions and snapshots to an archiver |
 //! | `revocation` | Closes the connections whose logins the settings do not admit |
@@ -42,6 +43,7 @@ mod sequences;
 mod server;
 mod state;
 mod stats;
+mod submit;
 mod test_hooks;
 #[cfg(test)]
 mod testing;

@@ -6,9 +6,9 @@ use zabra_node::{Expired, SessionKind};
 use zabra_types::SessionId;
 use zabra_zab::Role;
 
-use crate::quorum;
 use crate::server::Server;
 use crate::state::conns::Conn;
+use crate::submit;
 
 /// A server's current role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ impl Server {
                 conn.abort();
             }
         }
-        quorum::release_and_notify(core, serving_state);
+        submit::release_and_notify(core, serving_state);
         expired.is_some()
     }
 

@@ -11,11 +11,11 @@ use zabra_types::{SessionId, SessionPassword};
 use super::closed::Closed;
 use super::memory::admits_session;
 use crate::apply::sessions::{close_previous_connection, send_connect_response};
-use crate::quorum;
 use crate::state::Core;
 use crate::state::conns::{Conn, Connections};
 use crate::state::serving::{Origin, ServingState, Waiter};
 use crate::stats::ServerStats;
+use crate::submit;
 
 /// The usual upper bound on the duration of a leader election. New clients wait up to this long for a leader.
 const EXPECTED_ELECTION_TIME: Duration = Duration::from_millis(500);
@@ -97,7 +97,7 @@ pub(super) fn connect(core: &Core, conn: &Arc<Conn>, frame: &[u8]) -> Result<Sta
     let connected = serving.connect(&at, now, conn.id(), &request, wait);
     drop(tree);
     let stage = apply_connect_outcome(&core.stats, &core.conns, conn, &request, connected);
-    quorum::release_and_notify(core, serving_state);
+    submit::release_and_notify(core, serving_state);
     stage
 }
 

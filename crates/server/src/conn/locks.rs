@@ -3,10 +3,10 @@
 use parking_lot::MutexGuard;
 use zabra_tree::Tree;
 
-use crate::quorum;
 use crate::state::Core;
 use crate::state::database::{Database, TreeReadGuard};
 use crate::state::serving::ServingState;
+use crate::submit;
 use zabra_system::Clock;
 use zabra_types::WallTime;
 
@@ -35,12 +35,11 @@ impl<'a> BatchLocks<'a> {
         }
     }
 
-    /// Releases all locks, and passes any proposals or forwarded requests from this batch to the Zab state
-    /// machine.
+    /// Releases all locks, and submits any proposals or forwarded requests from this batch.
     pub(super) fn finish(self, core: &Core) {
         if let Self::Serving(serving_state, tree, _) = self {
             drop(tree);
-            quorum::release_and_notify(core, serving_state);
+            submit::release_and_notify(core, serving_state);
         }
     }
 

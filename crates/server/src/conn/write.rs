@@ -1,4 +1,6 @@
 //! Submits writes and `sync` requests. Each is either rejected, or left waiting for a commit.
+//!
+//! A prepared write goes on to the log or the leader at the end of its batch, in [`crate::submit`].
 
 use std::sync::Arc;
 use std::time::Instant;

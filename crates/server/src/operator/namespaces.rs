@@ -30,7 +30,7 @@ use super::observe::namespaces::select;
 use super::peers;
 use crate::state::Core;
 use crate::state::ensemble::Ensemble;
-use crate::{audit, quorum};
+use crate::{audit, quorum, submit};
 use edit::Edit;
 pub(crate) use obstacles::missing_parts;
 
@@ -236,7 +236,7 @@ fn try_propose(core: &Core, edit: &Edit) -> Result<Result<Option<Zxid>, Namespac
     }
     let proposed = serving_state.serving.change_namespace(&core.rules.context(&core.db.tree.read()), change);
     // A refused write has a zxid too.
-    quorum::release_and_notify(core, serving_state);
+    submit::release_and_notify(core, serving_state);
     Ok(proposed.map(Some))
 }
 

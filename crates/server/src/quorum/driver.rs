@@ -3,18 +3,17 @@
 //! Outputs are executed in order while `serving_state` is locked. An input that arises meanwhile, such as the
 //! proposal for a forwarded request, is queued until all outputs have been executed.
 
+use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
-use std::{iter, mem};
 
 use bytes::Bytes;
-use parking_lot::MutexGuard;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 use tracing::{trace, warn};
 use zabra_net::quorum::links::{Batch, Links};
-use zabra_node::{Proposal, Serving, ServingRole};
+use zabra_node::ServingRole;
 use zabra_proto::{PacketKind, TxnType, decode_txn_header};
 use zabra_system::Clock;
 use zabra_tree::Tree;
@@ -26,63 +25,13 @@ use super::failover::{self, TransferFailure};
 use super::{integrity, members, namespaces, replacement, requests, role_log};
 use crate::apply::commit::{self, DeferredWork};
 use crate::state::ensemble::{Ensemble, Member, RoleSince};
-use crate::state::serving::{ServingState, Waiter};
-use crate::state::storage::{LogOp, QueuedTxn};
+use crate::state::serving::ServingState;
+use crate::state::storage::LogOp;
 use crate::state::{self, Core, FailOnPanic};
 use crate::stats::{BufferedMeter, ServerStats, millis};
 
 /// The number of ephemeral znodes from which closing their session takes far longer than sending a packet.
 const SLOW_CLOSE_ZNODES: usize = 1000;
-
-/// Releases the `serving_state` lock and submits the proposals that were queued while it was held. They go
-/// to the transaction log on a standalone server, and to the Zab state machine on an ensemble member. They are
-/// submitted immediately if no other request is outstanding, and otherwise with the next batch. The caller
-/// must hold no other lock.
-#[inline]
-pub(crate) fn release_and_notify(core: &Core, mut serving_state: MutexGuard<'_, ServingState>) {
-    let Some(ensemble) = &core.ensemble else {
-        let (added, is_full) = queue_proposals(core, &mut serving_state.serving);
-        drop(serving_state);
-        let is_alone = core.stats.outstanding.load(Relaxed) <= added as i64;
-        let queue = &core.storage.log_queue;
-        // The fsync of a full batch overlaps with the preparation of the other connections' writes.
-        return if is_alone || is_full { queue.start() } else { queue.start_soon() };
-    };
-    let has_inputs = !serving_state.serving.inputs.is_empty();
-    drop(serving_state);
-    if !has_inputs {
-        return;
-    }
-    if core.stats.outstanding.load(Relaxed) > 1 {
-        ensemble.schedule_input_batch();
-    } else {
-        handle_inputs(core, []);
-    }
-}
-
-/// Queues a standalone server's proposals for the log. Returns their number, and whether a batch is full.
-fn queue_proposals(core: &Core, serving: &mut Serving<Waiter>) -> (usize, bool) {
-    report_quotas(core, serving);
-    let (queued, mut added) = (Instant::now(), 0);
-    let proposals = iter::from_fn(|| serving.next_proposal()).map(|Proposal { header, payload }| {
-        added += 1;
-        LogOp::Append(QueuedTxn { zxid: header.zxid, payload: payload.into(), queued })
-    });
-    let is_full = core.storage.log_queue.push(proposals);
-    core.stats.sync_processor_request_queued.add(added as u64);
-    if let Some(used_up) = serving.epoch_exhausted() {
-        state::fail(core, used_up.to_string());
-    }
-    (added, is_full)
-}
-
-/// Reports the quotas that the queued proposals have exceeded, before any client learns the result.
-#[inline]
-fn report_quotas(core: &Core, serving: &mut Serving<Waiter>) {
-    if let Some(excesses) = serving.take_quota_excesses() {
-        core.stats.record_quota_excesses(&excesses);
-    }
-}
 
 /// Feeds `inputs` to the Zab state machine and executes the outputs that it produces.
 pub(crate) fn handle_inputs(core: &Core, inputs: impl IntoIterator<Item = Input>) {
@@ -115,7 +64,7 @@ fn run_peer(core: &Core, serving_state: &mut ServingState, after: &mut DeferredW
     let mut outputs = mem::take(&mut member.outputs);
     let mut executor = OutputExecutor::new(core, ensemble, after);
     while !serving_state.serving.inputs.is_empty() {
-        report_quotas(core, &mut serving_state.serving);
+        serving_state.report_quotas(&core.stats);
         mem::swap(&mut serving_state.serving.inputs, &mut inputs);
         // Measure proposal latency only once synced, because transactions received while catching up are old.
         let is_synced = matches!(serving_state.serving.role(), ServingRole::Learning(_));

@@ -29,7 +29,7 @@ mod sync_store;
 pub(crate) use self::age::age_ms;
 pub(crate) use self::damage::{report_damage, report_if_damaged};
 pub(crate) use self::driver::{
-    abandon_history, accept_loss, adopt_restored, handle_inputs, release_and_notify, transfer_leadership,
+    abandon_history, accept_loss, adopt_restored, handle_inputs, transfer_leadership,
 };
 pub(crate) use self::failover::TransferFailure;
 pub(crate) use self::lineage::history_status;

@@ -17,7 +17,7 @@ use super::request::Parameters;
 use crate::operator::authority::{Operate, Permit};
 use crate::state::Core;
 use crate::state::admission::TemporaryRule;
-use crate::{audit, quorum};
+use crate::{audit, quorum, submit};
 
 /// The lifetime of a temporary rule in seconds, unless the request gives one.
 const LIFETIME_DEFAULT: u32 = 3600;
@@ -108,7 +108,7 @@ async fn close_session(core: &Core, text: &str) -> Outcome {
         if let Some(conn) = local.and_then(|conn| core.conns.get(conn)) {
             conn.abort();
         }
-        quorum::release_and_notify(core, serving_state);
+        submit::release_and_notify(core, serving_state);
     }
     let closed = async {
         while exists(core, session) {

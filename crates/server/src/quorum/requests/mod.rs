@@ -2,7 +2,7 @@
 //! session message. [`Serving`](zabra_node::Serving) decides what to do, and this module carries it out.
 //!
 //! All code here runs while `serving_state` is locked. Inputs for the Zab peer are queued in
-//! `Serving::inputs` and delivered with the next batch at the latest ([`crate::quorum::release_and_notify`]).
+//! `Serving::inputs` and delivered with the next batch at the latest ([`crate::submit::release_and_notify`]).
 //! This module never calls the peer directly, so that the peer's outputs are executed with no other lock
 //! held.
 //!
