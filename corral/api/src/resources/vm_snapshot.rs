@@ -5,7 +5,7 @@ use corral_model::{
     VmSnapshotId, VolumeCommand, VolumeId, World,
 };
 use corral_planner::controller::copies::Part;
-use corral_planner::controller::lineage::Lineage;
+use corral_planner::controller::vm_snapshot_tree::VmSnapshotTree;
 use corral_responses as responses;
 use uuid::Uuid;
 
@@ -145,7 +145,7 @@ pub(super) fn take(
         for_clone,
         freeze: request.parameters.flag("quiescevm", false),
         hardware_profile: Some(known.hardware_profile),
-        created_ms: Lineage::new(world, vm).next_ms(vm, now_ms),
+        created_ms: VmSnapshotTree::new(world, vm).next_ms(vm, now_ms),
         notes: Notes::default(),
     };
     let transaction = Transaction::default().create(VmSnapshot::path(zone, id), &snapshot);
@@ -211,7 +211,7 @@ pub(super) fn answer(world: &World, id: VmSnapshotId, snapshot: &VmSnapshot) -> 
 }
 
 fn describe_snapshot(world: &World, id: VmSnapshotId, snapshot: &VmSnapshot) -> responses::VmSnapshot {
-    let lineage = Lineage::new(world, snapshot.vm);
+    let tree = VmSnapshotTree::new(world, snapshot.vm);
     let (state, corralreason) = state(world, id);
     let describe_part = |part: Part<'_>| {
         Some(responses::VmSnapshotPart {
@@ -221,7 +221,7 @@ fn describe_snapshot(world: &World, id: VmSnapshotId, snapshot: &VmSnapshot) -> 
             problem: part.problem(),
         })
     };
-    let (zone, parent) = (world.zone(), lineage.parent(snapshot.vm, snapshot.created_ms));
+    let (zone, parent) = (world.zone(), tree.parent(snapshot.vm, snapshot.created_ms));
     responses::VmSnapshot {
         id: id.to_string(),
         name: snapshot.name.clone(),
@@ -231,7 +231,7 @@ fn describe_snapshot(world: &World, id: VmSnapshotId, snapshot: &VmSnapshot) -> 
         corralreason,
         corralparts: Part::all(world, id).into_iter().filter_map(describe_part).collect(),
         kind: "Disk".into(),
-        current: lineage.current(snapshot.vm) == Some(id),
+        current: tree.current(snapshot.vm) == Some(id),
         parent: parent.map(|id| id.to_string()),
         parent_name: parent.and_then(|id| world.vm_snapshots.spec(id)).map(|it| it.name.clone()),
         virtualmachineid: snapshot.vm.to_string(),

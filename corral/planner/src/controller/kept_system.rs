@@ -2,7 +2,7 @@
 
 use corral_model::{KeptLogin, KeptSystem, VmId, World};
 
-use super::lineage::Lineage;
+use super::vm_snapshot_tree::VmSnapshotTree;
 
 /// Returns a VM's settings before this round's changes, or `None` if `id` is not a VM's.
 pub(super) fn system_of(world: &World, id: VmId) -> Option<KeptSystem> {
@@ -13,7 +13,7 @@ pub(super) fn system_of(world: &World, id: VmId) -> Option<KeptSystem> {
         devices: vm.devices,
         hardware_profile: Some(vm.hardware_profile),
         serials: serials.collect(),
-        vm_snapshot_ms: Lineage::new(world, id).base_ms(id),
+        vm_snapshot_ms: VmSnapshotTree::new(world, id).base_ms(id),
         // API servers of 0.1.5 do not count their resets.
         login: world.is_upgrade_complete().then(|| KeptLogin {
             password: vm.seed.password.clone(),

@@ -11,7 +11,7 @@
 //! | `volume` | the pool of a volume, and which epoch may write to it |
 //! | `storage` | volume jobs, in the order that `queue` gives them |
 //! | `copies` | snapshots, their policies, and the jobs that copy disks which are not in use |
-//! | `lineage` | which VM snapshot is current, and the parent of each |
+//! | `vm_snapshot_tree` | which VM snapshot is current, and the parent of each |
 //! | `calendar` | when snapshot policies and backup schedules are due |
 //! | `backups` | backups of VMs, their repositories and schedules, and restores |
 //! | `capture` | the tasks that capture all disks of a VM at one moment, for `backups` and `copies` |
@@ -77,7 +77,6 @@ mod job;
 mod kept_system;
 mod kept_uefi;
 mod leftovers;
-pub mod lineage;
 mod maintenance;
 mod memory;
 mod network;
@@ -105,6 +104,7 @@ mod timeline;
 mod uefi;
 pub mod upgrade;
 mod vm;
+pub mod vm_snapshot_tree;
 mod volume;
 mod volume_checks;
 mod work;

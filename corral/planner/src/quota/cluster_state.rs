@@ -10,7 +10,7 @@ use corral_model::{
 };
 
 use super::kinds::ResourceType::ClusterState;
-use super::{Holder, limiting, lineage};
+use super::{Holder, domain_and_ancestors, limiting};
 
 /// How many bytes a change may add to a resource without needing room. Deleting a resource, or lifting its protection,
 /// sets flags and adds to its history. The number of such resources and the lengths of their fields bound the total.
@@ -142,7 +142,7 @@ pub fn admit_growth(world: &World, written: &World, transaction: &Transaction) -
             Holder::Domain(domain) => world
                 .accounts
                 .get(&id)
-                .is_some_and(|it| lineage(world, it.domain).any(|above| above == domain)),
+                .is_some_and(|it| domain_and_ancestors(world, it.domain).any(|above| above == domain)),
         };
         let sum = |sizes: &BTreeMap<AccountId, u64>| -> u64 {
             sizes.iter().filter(|(id, _)| holds(**id)).map(|(_, bytes)| bytes).sum()

@@ -76,7 +76,7 @@ impl Holder {
             Self::Account(id) if world.is_project(id) => default(2),
             Self::Account(_) => default(0),
             Self::Domain(id) => {
-                let mut ancestors = lineage(world, id).skip(1);
+                let mut ancestors = domain_and_ancestors(world, id).skip(1);
                 ancestors.find_map(|id| Self::Domain(id).own_limit(world, kind)).or_else(|| default(1))
             }
         };
@@ -109,7 +109,7 @@ pub enum Refusal {
 }
 
 /// Iterates over a domain and its ancestors.
-fn lineage(world: &World, domain: DomainId) -> impl Iterator<Item = DomainId> {
+fn domain_and_ancestors(world: &World, domain: DomainId) -> impl Iterator<Item = DomainId> {
     let parent = |domain: &DomainId| world.domains.get(domain)?.parent;
     // The bound ends the loop even if damaged records form a cycle.
     core::iter::successors(Some(domain), parent).take(world.domains.len())
@@ -120,7 +120,9 @@ pub fn limiting(world: &World, account: AccountId, kinds: &[ResourceType]) -> Ve
     let Some(record) = world.accounts.get(&account).filter(|_| !world.is_root_admin(account)) else {
         return Vec::new();
     };
-    let all = [Holder::Account(account)].into_iter().chain(lineage(world, record.domain).map(Holder::Domain));
+    let all = [Holder::Account(account)]
+        .into_iter()
+        .chain(domain_and_ancestors(world, record.domain).map(Holder::Domain));
     all.filter(|holder| kinds.iter().any(|&kind| holder.limit(world, kind).is_some())).collect()
 }
 
@@ -221,7 +223,11 @@ pub fn admit(world: &World, written: &World, now_ms: i64) -> Result<Transaction,
     });
     let mut homes = Vec::new();
     for (home, kind) in new_tenants(world, written) {
-        homes.extend(lineage(world, home).map(Holder::Domain).filter(|it| it.limit(world, kind).is_some()));
+        homes.extend(
+            domain_and_ancestors(world, home)
+                .map(Holder::Domain)
+                .filter(|it| it.limit(world, kind).is_some()),
+        );
     }
     if affected.is_empty() && homes.is_empty() {
         return Ok(claims);

@@ -11,7 +11,7 @@ use corral_model::{
 
 use super::kinds::Amounts;
 use super::kinds::ResourceType::{self, *};
-use super::{Holder, cluster_state, lineage};
+use super::{Holder, cluster_state, domain_and_ancestors};
 
 /// How long a successful job still counts, in milliseconds. Its outcome can reach a cache before its effect does.
 const SETTLING_MS: i64 = 60_000;
@@ -32,7 +32,8 @@ impl Usage {
 
     /// Adds to the usage of an account and of its domains.
     fn add(&mut self, world: &World, account: AccountId, amounts: Amounts) {
-        let domains = world.accounts.get(&account).into_iter().flat_map(|it| lineage(world, it.domain));
+        let domains =
+            world.accounts.get(&account).into_iter().flat_map(|it| domain_and_ancestors(world, it.domain));
         for holder in domains.map(Holder::Domain).chain([Holder::Account(account)]) {
             *self.0.entry(holder.id()).or_default() += amounts;
         }
@@ -169,7 +170,7 @@ impl Usage {
         }
         // A project counts once for its domain, however many administrators it has.
         for (_, account) in specs(&world.accounts, &written.accounts).filter(|(_, it)| it.project.is_some()) {
-            let domains = lineage(world, account.domain).map(Holder::Domain);
+            let domains = domain_and_ancestors(world, account.domain).map(Holder::Domain);
             for holder in domains.chain(charged(account).into_iter().map(Holder::Account)) {
                 *usage.0.entry(holder.id()).or_default() += Amounts::new(&[(Project, 1)]);
             }
@@ -178,7 +179,7 @@ impl Usage {
         let subdomains =
             specs(&world.domains, &written.domains).filter_map(|(_, it)| Some((it.parent?, Subdomain)));
         for (home, kind) in accounts.map(|(_, it)| (it.domain, Account)).chain(subdomains) {
-            for domain in lineage(world, home) {
+            for domain in domain_and_ancestors(world, home) {
                 *usage.0.entry(Holder::Domain(domain).id()).or_default() += Amounts::new(&[(kind, 1)]);
             }
         }

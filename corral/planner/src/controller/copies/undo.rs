@@ -15,8 +15,8 @@ use corral_model::{
 use super::checks::{check_stopped, volume_with_data, volumes_of};
 use super::copy::copy;
 use crate::controller::garbage::{self, Replaced};
-use crate::controller::lineage::Lineage;
 use crate::controller::operation::VolumeOperation;
+use crate::controller::vm_snapshot_tree::VmSnapshotTree;
 use crate::controller::work::{Halt, JobStep, NewDisk, all};
 use crate::controller::{kept_uefi, serials, volume};
 use crate::health;
@@ -101,7 +101,7 @@ pub(in crate::controller) fn undo(op: &mut VolumeOperation<'_, '_>, disks: &BTre
                 }
             }
             if let Some(to_ms) = system.vm_snapshot_ms {
-                Lineage::new(world, draft.id).add_revert(draft.id, &mut draft.allocation, to_ms);
+                VmSnapshotTree::new(world, draft.id).add_revert(draft.id, &mut draft.allocation, to_ms);
             }
         }
     }

@@ -18,9 +18,9 @@ use super::records;
 use super::snapshot::{Order, await_capture, await_task, complete, is_unused, place_together};
 use super::volume::quiesce_for_copy;
 use crate::controller::job::{CurrentJob, current_jobs};
-use crate::controller::lineage::Lineage;
 use crate::controller::operation::VolumeOperation;
 use crate::controller::round::Round;
+use crate::controller::vm_snapshot_tree::VmSnapshotTree;
 use crate::controller::work::{Halt, JobStep, all};
 use crate::controller::{capture, sources};
 
@@ -148,7 +148,7 @@ pub(in crate::controller) fn revert_vm(op: &mut VolumeOperation<'_, '_>, id: VmS
     }
     if let Some((draft, spec)) = op.draft.as_mut().zip(world.vm_snapshots.spec(id)) {
         draft.spec.hardware_profile = spec.hardware_profile.unwrap_or(draft.spec.hardware_profile);
-        Lineage::new(world, draft.id).add_revert(draft.id, &mut draft.allocation, spec.created_ms);
+        VmSnapshotTree::new(world, draft.id).add_revert(draft.id, &mut draft.allocation, spec.created_ms);
     }
     Ok(())
 }

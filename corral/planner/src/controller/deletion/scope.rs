@@ -31,9 +31,9 @@ impl<'a> DeletionScope<'a> {
     /// Returns the scope of a domain and its subdomains.
     pub fn of_domain(world: &'a World, id: DomainId) -> Self {
         let is_below = |domain: &DomainId| {
-            let lineage = core::iter::successors(Some(*domain), |id| world.domains.get(id)?.parent);
+            let upwards = core::iter::successors(Some(*domain), |id| world.domains.get(id)?.parent);
             // The bound ends the loop even if damaged records form a cycle.
-            lineage.take(world.domains.len()).any(|above| above == id)
+            upwards.take(world.domains.len()).any(|above| above == id)
         };
         let domains: BTreeSet<_> = world.domains.keys().copied().filter(is_below).collect();
         let accounts = world.accounts.specs().filter(|(_, it)| domains.contains(&it.domain)).collect();

@@ -13,12 +13,12 @@ const REVERTS_MAX: usize = 32;
 
 /// An index of VM snapshots by VM and time.
 #[derive(Debug)]
-pub struct Lineage<'w> {
+pub struct VmSnapshotTree<'w> {
     world: &'w World,
     snapshots: BTreeSet<(VmId, i64, VmSnapshotId)>,
 }
 
-impl<'w> Lineage<'w> {
+impl<'w> VmSnapshotTree<'w> {
     /// Indexes the VM snapshots of `vm`.
     pub fn new(world: &'w World, vm: VmId) -> Self {
         let specs = world.vm_snapshots.find(Lookup::related(vm));
