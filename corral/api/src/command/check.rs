@@ -39,8 +39,8 @@ pub(super) fn check(
     if command.is_reading {
         return Ok(());
     }
-    let request = Circumstances { command: command.name, parameters, world, caller };
-    reject_unknown(command, request)?;
+    let request = Circumstances { command, parameters, world, caller };
+    reject_unknown(request)?;
     command.all_parameters().try_for_each(|parameter| check_value(parameter, parameters))?;
     retry::check(command, parameters)
 }
@@ -66,7 +66,8 @@ fn reject_other_values(names: &[&str], only: &str, parameters: &Parameters) -> R
 
 /// CloudStack ignores unknown parameters. However, an unknown parameter may be a misspelt one that narrows, whose
 /// default would then apply and, for example, open all ports.
-fn reject_unknown(command: &Command, request: Circumstances<'_>) -> Result<(), ApiError> {
+fn reject_unknown(request: Circumstances<'_>) -> Result<(), ApiError> {
+    let command = request.command;
     let optional = || command.all_parameters().filter(|parameter| !parameter.is_required).map(|it| it.name);
     let restricted = || command.restrictions.iter().flat_map(Restriction::names).copied();
     if optional().chain(restricted()).next().is_none() {
@@ -94,7 +95,7 @@ fn reject_unknown(command: &Command, request: Circumstances<'_>) -> Result<(), A
         };
         // The name is limited only by the size of the request.
         let name: String = name.chars().take(64).collect();
-        if !is_known && (name.starts_with(OWN_PREFIX) || request.may_be_restriction(command, &name, value)) {
+        if !is_known && (name.starts_with(OWN_PREFIX) || request.may_be_restriction(&name, value)) {
             let likeness = |known: &str| strsim::jaro_winkler(known, &name);
             let nearest = optional().max_by(|left, right| likeness(left).total_cmp(&likeness(right)));
             let advice = match nearest.filter(|nearest| likeness(nearest) > 0.8) {
