@@ -1,16 +1,14 @@
 //! Tests that a list of few rows examines only those, however large the cloud is.
 
-use corral_model::{Backup, Job, LogEntry, Resource as _, Role, Snapshot, VmSnapshot, VolumeSpec, path};
+use corral_model::{Backup, Job, LogEntry, Resource as _, Snapshot, VmSnapshot, VolumeSpec, path};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::{Cloud, pairs};
-use crate::command::{Action, parse};
-use crate::context::request::Request;
+use crate::command::Action;
 use crate::dispatch::all_commands;
-use crate::fuzz::{ID, VOLUME, caller, initial_records};
+use crate::fuzz::{ID, VOLUME, initial_records};
 use crate::list::EXAMINED;
-use crate::parameters::Parameters;
 use crate::time::now_ms;
 
 const VMS: u8 = 100;
@@ -82,21 +80,10 @@ fn large_cloud() -> Cloud {
 /// Runs a list, and returns its count, the IDs of its rows, and how many records it has examined.
 fn list(cloud: &Cloud, line: &str) -> (u64, Vec<Value>, usize) {
     let (name, words) = line.split_once(' ').unwrap();
-    let (world, caller, sealer) = (&cloud.world, caller(Role::Admin), &corral_store::Sealer::new("key"));
     let command = all_commands().find(|command| command.name == name).unwrap();
-    let parameters = &parse(command, &Parameters::new(&pairs(words)), world, caller).unwrap().unwrap();
     let Action::Read(read) = command.action else { panic!("{name} is not a list") };
     EXAMINED.set(0);
-    let answer = read(&Request {
-        host: None,
-        is_stale: false,
-        sealer,
-        world,
-        caller,
-        parameters,
-        label: command.label(),
-    })
-    .unwrap();
+    let answer = cloud.as_admin(command, &pairs(words), read).unwrap();
     let rows = answer.fields().values().filter_map(Value::as_array).flatten();
     (answer.field("count").as_u64().unwrap_or(0), rows.map(|row| row["id"].clone()).collect(), EXAMINED.get())
 }

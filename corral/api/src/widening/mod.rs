@@ -21,6 +21,7 @@ use self::effect::{Records, effect};
 use crate::command::{Action, Command, Empty, Fixed, Kind, Parameter, parse};
 use crate::context::request::Request;
 use crate::dispatch::all_commands;
+use crate::error::ApiError;
 use crate::fuzz::{ID, VOLUME, caller, initial_records};
 use crate::parameters::Parameters;
 
@@ -61,10 +62,19 @@ impl Cloud {
 
     fn plan(&self, command: &'static Command, pairs: &Pairs) -> Result<Transaction, String> {
         let Action::Change(plan) = command.action else { return Err("the command has no plan".into()) };
+        self.as_admin(command, pairs, plan).map(|change| change.transaction).map_err(|error| error.text)
+    }
+
+    /// Parses a root administrator's request, and passes it to `handler`.
+    fn as_admin<T>(
+        &self,
+        command: &'static Command,
+        pairs: &Pairs,
+        handler: impl FnOnce(&Request<'_>) -> Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
         let (world, caller, sealer) = (&self.world, caller(Role::Admin), &corral_store::Sealer::new("key"));
-        let parsed = parse(command, &Parameters::new(pairs), world, caller).map_err(|error| error.text)?;
-        let parameters = &parsed.unwrap();
-        let request = Request {
+        let parameters = &parse(command, &Parameters::new(pairs), world, caller)?.unwrap();
+        handler(&Request {
             host: None,
             is_stale: false,
             sealer,
@@ -72,8 +82,7 @@ impl Cloud {
             caller,
             parameters,
             label: command.label(),
-        };
-        plan(&request).map(|change| change.transaction).map_err(|error| error.text)
+        })
     }
 }
 
