@@ -1,8 +1,6 @@
 //! The [`Client`] type, which is a handle to a shared session. Each handle has its own settings, such as the
 //! chroot.
 
-#[cfg(doc)]
-use crate::builder::ClientBuilder;
 use crate::core::{Failure, Reply};
 use crate::handle::Session;
 use crate::pending::from_failure;
@@ -18,7 +16,8 @@ use zabra_types::{SessionId, Zxid};
 /// A client for Apache ZooKeeper or Zabra that holds one session. Mirrors Java's `ZooKeeper` class.
 ///
 /// Clones share the session. The session is closed by [`Client::close`] or when the last clone is dropped. If
-/// it expires, the client opens a new one, unless that is disabled with [`ClientBuilder::renew_expired`].
+/// it expires, the client opens a new one, unless that is disabled with
+/// [`ClientBuilder::renew_expired`](crate::ClientBuilder::renew_expired).
 ///
 /// Requests are sent and executed in the order of their `send` calls, across all clones and views. When the
 /// connection breaks, all in-flight requests fail, and a request can have been executed only if all earlier
@@ -46,7 +45,7 @@ impl Client {
     }
 
     /// Returns whether the client opens a new session when its session expires. See
-    /// [`ClientBuilder::renew_expired`].
+    /// [`ClientBuilder::renew_expired`](crate::ClientBuilder::renew_expired).
     pub fn renews_expired(&self) -> bool {
         self.session.renews_expired()
     }

@@ -281,8 +281,7 @@ impl Scanner<'_> {
     }
 }
 
-/// Returns whether the attribute restricts an item to test builds. `#[cfg(doc)]` is treated the same way,
-/// because it marks imports that exist only for links in doc comments.
+/// Returns whether the attribute restricts an item to test builds.
 fn is_test_only(attribute: &Attribute) -> bool {
     attribute.path().is_ident("cfg")
         && attribute.parse_args().is_ok_and(|condition| requires_test(&condition))
@@ -290,7 +289,7 @@ fn is_test_only(attribute: &Attribute) -> bool {
 
 fn requires_test(condition: &Meta) -> bool {
     let Meta::List(list) = condition else {
-        return ["test", "doc", "doctest"].iter().any(|name| condition.path().is_ident(name));
+        return ["test", "doctest"].iter().any(|name| condition.path().is_ident(name));
     };
     let parts = list.parse_args_with(Punctuated::<Meta, Token![,]>::parse_terminated).unwrap_or_default();
     list.path.is_ident("all") && parts.iter().any(requires_test)

@@ -7,8 +7,6 @@ use zabra_client::Outcome;
 use zabra_types::PathError;
 
 use super::Loss;
-#[cfg(doc)]
-use crate::queue::MESSAGE_VERSION;
 
 /// The result of a recipe operation.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -138,7 +136,7 @@ pub enum MessageError {
     /// The data ends in the middle of the message.
     #[error("the message is truncated")]
     CutOff,
-    /// The version is not [`MESSAGE_VERSION`].
+    /// The version is not [`MESSAGE_VERSION`](crate::queue::MESSAGE_VERSION).
     #[error("version {0:#010x} of the message format is unknown")]
     Version(u32),
     /// An opcode is neither "item" nor "end of message".
