@@ -10,16 +10,13 @@ import itertools
 import os
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Generator
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 from weakref import WeakKeyDictionary
 
 from zabra import _native
 from zabra._base import takes_event
-from zabra._types import EventType, SessionState, WatchedEvent, event_of
+from zabra._types import EventType, SessionState, WatchedEvent, ZnodeStat, event_of
 from zabra.exceptions import ConnectionClosedError, ConnectionLoss, NoNodeError, SessionExpiredError
-
-if TYPE_CHECKING:
-    from zabra.aio import Client
 
 _FINISH_TIMEOUT = 5.0
 """How many seconds `stop` waits for one coroutine of a watch. The coroutine may be waiting for the caller."""
@@ -160,10 +157,22 @@ class LoopDispatcher:
                 task.cancel()
 
 
+class _WatchClient(Protocol):
+    """The part of `zabra.aio.Client` that `DataWatch` and `ChildrenWatch` use."""
+
+    @property
+    def native(self) -> _native.Client: ...
+
+    async def exists(self, path: str, watch: Callable[[WatchedEvent], object]) -> ZnodeStat | None: ...
+    async def get(self, path: str, watch: Callable[[WatchedEvent], object]) -> tuple[bytes, ZnodeStat]: ...
+    async def get_children(self, path: str, watch: Callable[[WatchedEvent], object]) -> list[str]: ...
+    def _events(self) -> LoopDispatcher: ...
+
+
 class _Follower:
     """Calls a function with the state of a node, and again after each change, until it returns `False`."""
 
-    def __init__(self, client: Client, path: str, func: Callable[..., object] | None = None) -> None:
+    def __init__(self, client: _WatchClient, path: str, func: Callable[..., object] | None = None) -> None:
         self._client = client
         self._path = path
         self._task: asyncio.Task[None] | None = None

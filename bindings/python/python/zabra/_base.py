@@ -155,9 +155,13 @@ class BaseClient:
         return _with_acl(self.native, acl)
 
 
+class _Holder(Protocol):
+    _held: dict[object, Any]
+
+
 class _Recipe(Protocol):
     @property
-    def _client(self) -> BaseClient: ...
+    def _client(self) -> _Holder: ...
 
 
 class Held(Generic[T]):

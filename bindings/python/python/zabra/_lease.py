@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from zabra.exceptions import NoNodeError
 
 if TYPE_CHECKING:
-    from zabra.client import Client
+    from zabra._recipe_client import RecipeClient
 
 _FORMAT_VERSION = 1
 
@@ -25,7 +25,7 @@ class NonBlockingLease:
 
     def __init__(
         self,
-        client: Client,
+        client: RecipeClient,
         path: str,
         duration: timedelta,
         identifier: str | None = None,
@@ -59,7 +59,7 @@ class MultiNonBlockingLease:
 
     def __init__(
         self,
-        client: Client,
+        client: RecipeClient,
         count: int,
         path: str,
         duration: timedelta,

@@ -14,7 +14,7 @@ from zabra._types import SessionState
 from zabra.exceptions import LockTimeout, ZabraError, _with_kazoos
 
 if TYPE_CHECKING:
-    from zabra.client import Client
+    from zabra._recipe_client import RecipeClient
 
 
 class PartitionState:
@@ -39,7 +39,7 @@ class SetPartitioner:
 
     def __init__(
         self,
-        client: Client,
+        client: RecipeClient,
         path: str,
         set: Iterable[Any],
         partition_func: Callable[[str, list[str], Any], Iterable[Any]] | None = None,

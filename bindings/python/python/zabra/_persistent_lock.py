@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from zabra.exceptions import NoNodeError, ZabraError
 
 if TYPE_CHECKING:
-    from zabra.client import Client
+    from zabra._recipe_client import RecipeClient
 
 _SEQUENCE = re.compile(r"\d{10}$")
 _POLL_INTERVAL = 0.1
@@ -23,7 +23,7 @@ _POLL_INTERVAL = 0.1
 class PersistentGuard:
     """A contender for a lock, with a persistent node."""
 
-    def __init__(self, client: Client, directory: str, shared: bool, data: bytes) -> None:
+    def __init__(self, client: RecipeClient, directory: str, shared: bool, data: bytes) -> None:
         self._client = client
         self._directory = directory
         self._shared = shared

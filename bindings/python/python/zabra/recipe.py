@@ -37,12 +37,12 @@ from zabra.exceptions import (
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-    from zabra.client import Client
+    from zabra._recipe_client import RecipeClient
 
 T = TypeVar("T")
 
 
-def _of_session(client: Client, make: Callable[[_native.Client], T]) -> Callable[[], T]:
+def _of_session(client: RecipeClient, make: Callable[[_native.Client], T]) -> Callable[[], T]:
     """A getter for the native part of a recipe, made at its first use after each `start` of the client."""
     latest = functools.lru_cache(maxsize=1)(make)
     return lambda: latest(client.native)
@@ -63,12 +63,15 @@ class Lock:
     _leases = 1
     _guard: Held[_native.Guard | PersistentGuard] = Held()
 
-    def __init__(self, client: Client, path: str, identifier: str | None = None, extra_lock_patterns: Iterable[str] = ()) -> None:
+    def __init__(
+        self, client: RecipeClient, path: str, identifier: str | None = None, extra_lock_patterns: Iterable[str] = ()
+    ) -> None:
         """`identifier` is what others see in `contenders`.
 
         Every sequential child of `path` counts as a contender, which includes those that `extra_lock_patterns` would match.
         """
-        self.client = self._client = client
+        self._client = client
+        self.client: Any = client
         self.path = path
         self.data = data = _data_of(identifier)
         self.cancelled = False
@@ -214,7 +217,7 @@ class Semaphore(Lock):
 
     _kind = "counted"
 
-    def __init__(self, client: Client, path: str, identifier: str | None = None, max_leases: int = 1) -> None:
+    def __init__(self, client: RecipeClient, path: str, identifier: str | None = None, max_leases: int = 1) -> None:
         """All that share a path must agree on `max_leases`."""
         self._leases = max_leases
         super().__init__(client, path, identifier)
@@ -241,7 +244,7 @@ class Semaphore(Lock):
 class Election:
     """Work that one program at a time does."""
 
-    def __init__(self, client: Client, path: str, identifier: str | None = None) -> None:
+    def __init__(self, client: RecipeClient, path: str, identifier: str | None = None) -> None:
         """`identifier` is what others see in `contenders`."""
         self.lock = Lock(client, path, identifier)
 
@@ -270,14 +273,15 @@ class Election:
 class Counter:
     """A number that many add to: `counter += 2`."""
 
-    def __init__(self, client: Client, path: str, default: float = 0, support_curator: bool = False) -> None:
+    def __init__(self, client: RecipeClient, path: str, default: float = 0, support_curator: bool = False) -> None:
         """A number that is not there counts as `default`, whose type is that of the counter.
 
         With `support_curator` it is stored as Curator's `SharedCount` does, and not as text.
         """
         if support_curator and not isinstance(default, int):
             raise TypeError(f"support_curator needs an int as the default, not {type(default).__name__}")
-        self.client = self._client = client
+        self._client = client
+        self.client: Any = client
         self.path = path
         self.default = default
         self.support_curator = support_curator
@@ -327,7 +331,7 @@ class Party:
 
     _member: Held[_native.Member] = Held()
 
-    def __init__(self, client: Client, path: str, identifier: str | None = None, shallow: bool = False) -> None:
+    def __init__(self, client: RecipeClient, path: str, identifier: str | None = None, shallow: bool = False) -> None:
         """`shallow` parties keep the identifiers in the names of the nodes, as kazoo's `ShallowParty`."""
         self.path = path
         self.data = _data_of(identifier)
@@ -364,7 +368,7 @@ class Party:
 class ShallowParty(Party):
     """A party whose identifiers are in the names of the nodes, so that one request lists them."""
 
-    def __init__(self, client: Client, path: str, identifier: str | None = None) -> None:
+    def __init__(self, client: RecipeClient, path: str, identifier: str | None = None) -> None:
         """The identifier must not contain a slash."""
         super().__init__(client, path, identifier, shallow=True)
 
@@ -381,7 +385,7 @@ def _check_items(values: list[bytes], priority: int) -> None:
 class Queue:
     """Work for whoever takes it first, by priority and then in the order it came."""
 
-    def __init__(self, client: Client, path: str) -> None:
+    def __init__(self, client: RecipeClient, path: str) -> None:
         """The nodes are made when they are needed."""
         self._client = client
         self.path = path
@@ -406,7 +410,7 @@ class LockingQueue:
 
     _claim: Held[tuple[bytes, _native.Claim]] = Held()
 
-    def __init__(self, client: Client, path: str) -> None:
+    def __init__(self, client: RecipeClient, path: str) -> None:
         """The nodes are made when they are needed."""
         self._client = client
         self.path = path
@@ -451,7 +455,7 @@ class LockingQueue:
 class Barrier:
     """A gate at which programs wait until one of them removes it."""
 
-    def __init__(self, client: Client, path: str) -> None:
+    def __init__(self, client: RecipeClient, path: str) -> None:
         """The gate is closed while the node at `path` is there."""
         self._client = client
         self.path = path
@@ -475,7 +479,7 @@ class DoubleBarrier:
 
     _entered: Held[_native.Entered] = Held()
 
-    def __init__(self, client: Client, path: str, num_clients: int, identifier: str | None = None) -> None:
+    def __init__(self, client: RecipeClient, path: str, num_clients: int, identifier: str | None = None) -> None:
         """All that share a path must agree on `num_clients`, the size of the group."""
         self.path = path
         self.num_clients = num_clients
@@ -508,7 +512,7 @@ class DoubleBarrier:
 class _Following:
     """Calls a function with what a node has now and at every change, until it returns false."""
 
-    def __init__(self, client: Client, path: str, func: Callable[..., object] | None = None) -> None:
+    def __init__(self, client: RecipeClient, path: str, func: Callable[..., object] | None = None) -> None:
         self._client = client
         self._path = path
         self._func: Callable[..., object] | None = None
@@ -605,7 +609,7 @@ class ChildrenWatch(_Following):
 
     def __init__(
         self,
-        client: Client,
+        client: RecipeClient,
         path: str,
         func: Callable[..., object] | None = None,
         allow_session_lost: bool = True,
