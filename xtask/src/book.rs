@@ -21,10 +21,11 @@ use crate::workspace::{self, Workspace};
 const BOOKS: [(&str, &str); 2] = [("Zabra", ""), ("Corral", "corral/")];
 /// The pages for contributors. They are in no book, and `ARCHITECTURE.md` lists them.
 const INTERNALS: &str = "docs/internals/";
-/// The generated references. Tests write them with `zabra_testkit::check_reference`, which keeps their generators out of the
-/// products.
-const REFERENCES: [&str; 4] = [
+/// The generated references. Tests write them with `zabra_testkit::check_reference`, so the products need not contain their
+/// generators.
+const REFERENCES: [&str; 5] = [
     "docs/reference/commands.md",
+    "docs/reference/configuration.md",
     "docs/corral/commands.md",
     "docs/corral/reference/api-commands.md",
     "docs/corral/settings-reference.md",

@@ -96,11 +96,6 @@ pub(super) fn meant_key(name: &str, value: &str) -> Option<&'static str> {
     spelling::of_line(name, value, Omissions::Allowed).map(|meant| meant.key).filter(|key| *key != name)
 }
 
-/// Returns the keys that the guard covers, for the reference.
-pub(super) fn keys() -> impl Iterator<Item = &'static str> {
-    RESTRICTIONS.iter().map(|restriction| restriction.key)
-}
-
 impl RestrictionRequests {
     pub(super) fn add_flags(&mut self, flags: &Flags) {
         self.ignored = flags.ignored().cloned();
@@ -244,10 +239,20 @@ impl Config {
 
 #[cfg(test)]
 mod tests {
+    use super::RESTRICTIONS;
+
     #[test]
     fn every_restriction_is_a_key() {
-        for name in super::keys() {
+        for name in RESTRICTIONS.iter().map(|restriction| restriction.key) {
             assert!(crate::keys::find(name).is_some_and(|(key, _)| key.name == name), "{name}");
         }
+    }
+
+    #[test]
+    fn manual_lists_each_restriction() {
+        let keys: Vec<_> = RESTRICTIONS.iter().map(|restriction| format!("`{}`", restriction.key)).collect();
+        let sentence = format!("The rule covers these keys: {}.", keys.join(", "));
+        let page = include_str!("../../../docs/reference/configuration.md");
+        assert!(page.contains(&sentence), "docs/reference/configuration.md should say: {sentence}");
     }
 }

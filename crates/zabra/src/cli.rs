@@ -130,6 +130,8 @@ pub(crate) enum Command {
     Status(StatusArguments),
     /// Apply a changed zoo.cfg to running servers, and list what needs a restart
     Reload(ReloadArguments),
+    /// Print all keys of zoo.cfg with their defaults and meanings, as Markdown
+    ConfigKeys,
     /// Show the servers, busiest clients and busiest paths of an ensemble, live
     Top(TopArguments),
     /// Print a one-time login link for the web console

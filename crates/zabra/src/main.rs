@@ -70,6 +70,7 @@ fn run(command: cli::Command) -> Result<(), Failure> {
         cli::Command::Backup(arguments) => zabra_tools::commands::backup::run(&arguments),
         cli::Command::Restore(arguments) => zabra_tools::commands::restore::run(&arguments),
         cli::Command::Reload(arguments) => zabra_tools::commands::reload::run(&arguments),
+        cli::Command::ConfigKeys => stdio::print(zabra_config::reference().trim_end()),
         cli::Command::History(arguments) => zabra_tools::commands::history::run(&arguments),
         cli::Command::Status(arguments) => status::run(&arguments),
         cli::Command::Console(arguments) => zabra_tools::commands::console::run(&arguments),

@@ -35,6 +35,14 @@ mod tests {
     }
 
     #[test]
+    fn reference_index_lists_each_configuration_key() {
+        let tables = zabra_config::reference();
+        let keys: Vec<&str> =
+            tables.lines().filter_map(|row| row.strip_prefix("| `")?.split('`').next()).collect();
+        zabra_testkit::check_reference("docs/reference/configuration.md", &keys, &tables);
+    }
+
+    #[test]
     fn each_visible_command_has_a_man_page() {
         let dir = tempfile::tempdir().unwrap();
         assert!(run(dir.path()).is_ok());

@@ -7,9 +7,11 @@ use clap_markdown::MarkdownOptions;
 
 /// The environment variable in which `cargo xtask book` names the directory for the full pages.
 const OUTPUT: &str = "ZABRA_REFERENCES";
+/// In a page that has this line, only the text below it is the index. `packaging/docs` looks for it too.
+const INDEX_MARK: &str = "<!-- index -->\n";
 
 /// Checks that the index at `page`, a path in the repository, lists exactly `names`. Hands `full_text` to the book, if one is
-/// being built.
+/// being built, after any text that precedes the index.
 ///
 /// The name of the calling test must contain `reference_index`, by which `cargo xtask book` selects it.
 ///
@@ -17,8 +19,10 @@ const OUTPUT: &str = "ZABRA_REFERENCES";
 ///
 /// Panics if the index is out of date.
 pub fn check_reference(page: &str, names: &[&str], full_text: &str) {
-    let index = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(page);
-    let (missing, unknown) = compare(&fs::read_to_string(index).expect("the index is readable"), names);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(page);
+    let text = fs::read_to_string(path).expect("the index is readable");
+    let (introduction, index) = text.split_once(INDEX_MARK).unwrap_or(("", text.as_str()));
+    let (missing, unknown) = compare(index, names);
     assert!(
         missing.is_empty() && unknown.is_empty(),
         "{page} is out of date; add {missing:?} to its table, and remove {unknown:?}"
@@ -26,7 +30,7 @@ pub fn check_reference(page: &str, names: &[&str], full_text: &str) {
     if let Some(directory) = env::var_os(OUTPUT) {
         let file = Path::new(&directory).join(page);
         fs::create_dir_all(file.with_file_name(""))
-            .and_then(|()| fs::write(&file, full_text))
+            .and_then(|()| fs::write(&file, format!("{introduction}{full_text}")))
             .expect("the book's directory is writable");
     }
 }

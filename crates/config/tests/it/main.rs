@@ -10,7 +10,6 @@ mod encodings;
 mod ensemble;
 mod messages;
 mod precedence;
-mod reference;
 mod reload;
 mod restrictions;
 mod samples;

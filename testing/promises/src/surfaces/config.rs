@@ -9,13 +9,13 @@ use crate::subject::Subject;
 const CONTROL: &str = "zzzzzzzzzzzzzzzzzzzz";
 
 /// Returns the configuration keys in `recorded` that the server still recognizes. If `recorded` is `None`,
-/// tests the keys in the configuration reference instead, because the server cannot list its keys.
+/// tests the keys that `zabra config-keys` prints instead.
 pub(super) fn observe(subject: &Subject, recorded: Option<&Entries>) -> Result<Entries> {
+    let zabra = subject.zabra()?;
     let keys = match recorded {
         Some(keys) => keys.clone(),
-        None => documented_keys(&subject.read("docs/reference/configuration.md")?),
+        None => documented_keys(&zabra.run("config-keys")?.success()?),
     };
-    let zabra = subject.zabra()?;
     let lines: String = keys.iter().chain([CONTROL]).map(|key| format!("{}\n", line(key))).collect();
     zabra.write("zoo.cfg", &lines)?;
     let output = zabra.run("server --check zoo.cfg")?;
