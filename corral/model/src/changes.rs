@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use crate::event_log::LogEntry;
 use crate::host::{Host, HostPlan, HostReport};
-use crate::id::{DiskId, HostId, JobId, NetworkId, PoolId, VmId};
+use crate::id::{DiskId, HostId, NetworkId, PoolId, VmId, VolumeId};
 use crate::job::{Job, Receipt};
 use crate::lookup::Lookup;
 use crate::network::Lease;
@@ -18,7 +18,9 @@ use crate::pool::{Pool, PoolPlan, PoolReport};
 use crate::quota::QuotaTurn;
 use crate::record::Versioned;
 use crate::resource::SplitPath;
+use crate::snapshot::{Snapshot, VmSnapshot};
 use crate::vm::Vm;
+use crate::volume::VolumeSpec;
 use crate::world::World;
 
 /// The extent of a series of changes to a [`World`].
@@ -27,8 +29,8 @@ pub enum Changes {
     /// Anything may have changed.
     #[default]
     Any,
-    /// Only these VMs have changed: their own records, or their entries in plans, reports and pages. Besides, the jobs of any VM
-    /// may have changed, and so may receipts, events and the markers of quotas.
+    /// Only these VMs have changed: their own records, their volumes, or their entries in plans, reports and pages. Besides,
+    /// jobs, storage tasks, detached volumes, snapshots, receipts, events and the markers of quotas may have changed.
     Vms(BTreeSet<VmId>),
 }
 
@@ -54,8 +56,8 @@ impl Changes {
 /// The part of a znode's earlier content that shows whom its change concerns.
 enum Before {
     Irrelevant,
-    Job(JobId),
     Vm { id: VmId, addresses: Vec<(NetworkId, Lease)>, system_user: Option<u32> },
+    Volume { id: VolumeId, vm: Option<VmId> },
     HostPlan(HostId, Box<HostPlan>),
     HostReport(HostId, Box<HostReport>),
     PoolPlan(PoolId, PoolPlan),
@@ -74,8 +76,8 @@ impl Before {
             let (addresses, system_user) = (addresses(world, id).collect(), system_user(world, id));
             return Some(Self::Vm { id, addresses, system_user });
         }
-        if let Some((id, _)) = path.locate::<Job>() {
-            return is_vm_job_or_absent(world, id).then_some(Self::Job(id));
+        if let Some((id, _)) = path.locate::<VolumeSpec>() {
+            return Some(Self::Volume { id, vm: attached_vm(world, id) });
         }
         match (path.locate::<Host>(), path.locate::<Pool>(), path.locate::<NetworkSpec>()) {
             (Some((id, Some("plan"))), ..) => {
@@ -98,7 +100,10 @@ impl Before {
                 ("changes", _) => Some(Self::Irrelevant),
                 _ => None,
             },
-            _ => (path.locate::<LogEntry>().is_some()
+            _ => (path.locate::<Job>().is_some()
+                || path.locate::<Snapshot>().is_some()
+                || path.locate::<VmSnapshot>().is_some()
+                || path.locate::<LogEntry>().is_some()
                 || path.locate::<Receipt>().is_some()
                 || path.locate::<QuotaTurn>().is_some())
             .then_some(Self::Irrelevant),
@@ -111,11 +116,14 @@ impl Before {
     fn compare(self, world: &World, vms: &mut BTreeSet<VmId>) -> Option<()> {
         let is_confined = match self {
             Self::Irrelevant => true,
-            Self::Job(id) => is_vm_job_or_absent(world, id),
             // The address that a VM gives up may stay in its page, and its new user id may be that of another VM.
             Self::Vm { id, addresses: earlier, system_user: user } => {
                 vms.insert(id);
                 earlier.into_iter().all(|it| has_address(world, id, it)) && user == system_user(world, id)
+            }
+            Self::Volume { id, vm } => {
+                vms.extend(vm.into_iter().chain(attached_vm(world, id)));
+                true
             }
             Self::HostPlan(id, mut old) => {
                 let new = &world.hosts.get(&id)?.plan.as_ref()?.record;
@@ -124,6 +132,7 @@ impl Before {
                 vms.extend(copy_entries(&mut old.storage.disks, &new.storage.disks));
                 vms.extend(old.storage.new_roots.symmetric_difference(&new.storage.new_roots));
                 old.storage.new_roots.clone_from(&new.storage.new_roots);
+                old.storage.tasks.clone_from(&new.storage.tasks);
                 // Only the host's agent reads this list.
                 old.network.networks.clone_from(&new.network.networks);
                 *old == *new
@@ -138,6 +147,7 @@ impl Before {
                 let users = copy_entries(&mut old.system_users, &new.system_users);
                 vms.extend(&users);
                 // Only jobs and the network planner read these lists, and every round runs them.
+                old.storage.tasks.clone_from(&new.storage.tasks);
                 old.network.nics.clone_from(&new.network.nics);
                 old.network.networks.clone_from(&new.network.networks);
                 let is_recorded =
@@ -147,11 +157,13 @@ impl Before {
             Self::PoolPlan(id, mut old) => {
                 let new = &world.pools.get(&id)?.plan.as_ref()?.record;
                 vms.extend(owners(world, copy_entries(&mut old.volumes, &new.volumes)));
+                old.tasks.clone_from(&new.tasks);
                 old == *new
             }
             Self::PoolReport(id, mut old) => {
                 let new = &world.pools.status(id)?.record;
                 vms.extend(owners(world, copy_entries(&mut old.volumes, &new.volumes)));
+                old.tasks.clone_from(&new.tasks);
                 *old == *new
             }
             Self::Page(network, number, old) => {
@@ -199,8 +211,8 @@ fn owners(world: &World, disks: Vec<DiskId>) -> impl Iterator<Item = VmId> {
         .flat_map(|disk| world.vms.find(Lookup::Disk(disk)).map(|(vm, _)| vm).chain([disk.vm_if_root()]))
 }
 
-fn is_vm_job_or_absent(world: &World, id: JobId) -> bool {
-    world.jobs.get(&id).is_none_or(|job| job.target.id::<VmId>().is_some())
+fn attached_vm(world: &World, volume: VolumeId) -> Option<VmId> {
+    Some(world.data_volumes.status(volume)?.attachment.as_ref()?.vm)
 }
 
 fn system_user(world: &World, vm: VmId) -> Option<u32> {

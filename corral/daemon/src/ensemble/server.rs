@@ -34,7 +34,7 @@ pub(crate) const DISK_RESERVE_BYTES: u64 = 4 << 20;
 
 /// The most transaction log between two snapshots, in KiB. A purge follows each snapshot, and keeps four logs.
 /// Corral's transactions rewrite whole plans, so gigabytes of them would pass before Zabra's default limits.
-pub(super) const LOG_KIB_MAX: u64 = 32 << 10;
+pub(super) const LOG_KIB_MAX: u64 = 20 << 10;
 
 /// The TLS mode of a host in the embedded ensemble. Servers can form a quorum if their modes are equal or
 /// adjacent in this enum.

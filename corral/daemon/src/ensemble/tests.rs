@@ -13,7 +13,7 @@ async fn standalone_server_purges_its_first_log_while_a_record_is_rewritten() {
     let mut written_mb = 0;
     assert!(first_log.exists());
     while first_log.exists() {
-        // Four snapshots are due within 140 MB. The rest allows for those that a busy machine skips.
+        // Four snapshots are due within 90 MB. The rest allows for those that a busy machine skips.
         assert!(written_mb < 1000, "the first log is still there");
         client.set("/", &record).await.unwrap();
         written_mb += 1;

@@ -8,9 +8,9 @@ use alloc::vec::Vec;
 
 use corral_model::{
     DesiredState, Epoch, EventKind, Failure, FailureKind, GuestState, HostId, Interruption, JobOutcome,
-    MigrationState, ROOT_DEVICE, RemovedVm, Resource as _, Seed, StartCause, TargetState, Transaction, Vm, VmAllocation,
-    VmCommand, VmEvents, VmId, VmState, VolumeAllocation, VolumeCommand, VolumeLocation, VolumeSpec,
-    VolumeState, World, ZoneId, path,
+    MigrationState, ROOT_DEVICE, RemovedVm, Resource as _, Seed, StartCause, TargetState, Transaction, Vm,
+    VmAllocation, VmCommand, VmEvents, VmId, VmState, VolumeAllocation, VolumeCommand, VolumeLocation,
+    VolumeSpec, VolumeState, World, ZoneId, path,
 };
 
 use super::interrupted::owed_start;

@@ -35,6 +35,24 @@ fn copies_of_a_running_vms_volume_are_refused() {
 }
 
 #[test]
+fn rounds_for_a_snapshot_skip_the_other_vms() {
+    let mut cloud = Cloud::new(0);
+    let vm = cloud.deploy_with_volumes(&[KINDS[1], KINDS[1]]);
+    let data = *cloud.world().data_volumes.keys().next().unwrap();
+    cloud.deploy(KINDS[1]);
+    assert!(!cloud.control());
+    for volume in [VolumeId::root_of(vm), data] {
+        let (_, job) = cloud.snapshot(volume);
+        for _ in 0..20 {
+            let visited = cloud.commit_plan().visited_vms;
+            assert!(visited.is_some_and(|it| it <= 1), "{visited:?}");
+            cloud.step_agents();
+        }
+        assert!(cloud.world().jobs[&job].outcome.as_ref().is_some_and(|it| it.failure.is_none()));
+    }
+}
+
+#[test]
 fn local_volumes_do_not_move_together_while_their_vm_runs() {
     let mut cloud = Cloud::new(0);
     let vm = cloud.deploy_with_volumes(&[KINDS[0], KINDS[0]]);

@@ -7,7 +7,7 @@ mod gate;
 mod stray;
 mod watchdog;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ use self::watchdog::Watchdog;
 use crate::error::Error;
 use crate::shared::process;
 use crate::storage::backends::export_names::{image_name, volume_name, with_token};
-use crate::storage::backends::storage_host::qmp::{EXPORT_DELETED, Qmp};
+use crate::storage::backends::storage_host::qmp::{EXPORT_DELETED, Nodes, Qmp};
 
 /// How long to wait for room in the backlog of the daemon's control socket.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(10);
@@ -358,16 +358,12 @@ impl Daemon {
         Ok(())
     }
 
-    /// Returns the name of each block node with the name of its file.
-    async fn nodes(&mut self) -> Result<BTreeMap<String, String>, Error> {
-        let nodes = self.run("query-named-block-nodes", json!({ "flat": true })).await?;
-        let text = |node: &Value, key: &str| node[key].as_str().unwrap_or_default().to_owned();
-        Ok(nodes
-            .as_array()
-            .into_iter()
-            .flatten()
-            .map(|node| (text(node, "node-name"), text(node, "file")))
-            .collect())
+    async fn nodes(&mut self) -> Result<&Nodes, Error> {
+        if self.qmp.as_ref().and_then(Qmp::known_nodes).is_none() {
+            self.run("query-named-block-nodes", json!({ "flat": true })).await?;
+        }
+        let nodes = self.qmp.as_ref().and_then(Qmp::known_nodes);
+        nodes.ok_or_else(|| Error::Storage("the connection to qemu-storage-daemon was lost".into()))
     }
 
     async fn has_node(&mut self, node: &str) -> Result<bool, Error> {
@@ -376,7 +372,7 @@ impl Daemon {
 
     /// Returns the name of the block node for a disk or image, and whether the node exists.
     async fn node(&mut self, id: &[u8; 16]) -> Result<(String, bool), Error> {
-        Ok(choose_node(&self.nodes().await?, id))
+        Ok(choose_node(self.nodes().await?, id))
     }
 
     /// Opens the file of a disk or image unless it is open, and returns the name of its block node.
@@ -472,7 +468,7 @@ fn is_absent(error: &io::Error) -> bool {
 ///
 /// Node names have at most 31 characters. The usual name, which earlier releases use too, therefore leaves out
 /// the last byte of the id. If that name belongs to another file, the whole id is encoded instead.
-fn choose_node(nodes: &BTreeMap<String, String>, id: &[u8; 16]) -> (String, bool) {
+fn choose_node(nodes: &Nodes, id: &[u8; 16]) -> (String, bool) {
     let usual = format!("n{}", hex(&id[..15]));
     let (whole, own_file) = (encode_id("w", id), format!("{}.qcow2", DiskId::from_bytes(*id)));
     let is_taken = nodes.get(&usual).is_some_and(|file| !file.contains(&own_file));
@@ -524,7 +520,7 @@ mod tests {
     fn disks_whose_ids_differ_only_in_the_last_byte_get_different_block_nodes() {
         let (first, mut second) = (*VOLUME.as_bytes(), *VOLUME.as_bytes());
         second[15] ^= 1;
-        let mut nodes = BTreeMap::new();
+        let mut nodes = Nodes::new();
         let names = [first, second].map(|id| {
             let (name, exists) = choose_node(&nodes, &id);
             assert!(!exists && name.len() <= 31);
@@ -561,9 +557,11 @@ mod tests {
         exports.open(VOLUME, (grant(2), None), &disk, CacheMode::WriteBack).await.unwrap();
         assert!(!export_exists(address, &volume_name(VOLUME, grant(1))).await);
         assert!(export_exists(address, &volume_name(VOLUME, grant(2))).await);
+        let followed = exports.daemon.lock().await.nodes().await.unwrap().clone();
         // A new process finds the exports that this one left open.
         drop(exports);
         let exports = Exports::at(address, directory.path());
+        assert_eq!((followed.len(), exports.daemon.lock().await.nodes().await.unwrap()), (1, &followed));
         assert_eq!(exports.open_volumes().await.unwrap(), BTreeSet::from([(VOLUME, grant(2))]));
         drop(exports);
         Exports::stop_daemon(directory.path()).await.unwrap();

@@ -186,7 +186,7 @@ impl Exports {
                 if !daemon.is_running().await {
                     return Ok(());
                 }
-                for node in daemon.nodes().await?.into_keys() {
+                for node in daemon.nodes().await?.clone().into_keys() {
                     if let Some(disk) = decode_id(BACKUP, &node).filter(|_| owner == Owner::Pool) {
                         daemon.end_backup(DiskId::from_bytes(disk)).await?;
                     } else if decode_id(owner.prefix(), &node)
