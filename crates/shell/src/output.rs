@@ -180,18 +180,19 @@ impl Screen {
 
     /// Writes a line to standard output. It may stay buffered until the next [`Self::flush`].
     pub(crate) fn line(&self, line: &dyn Display) -> Result<(), Fault> {
-        self.text(format!("{line}\n"))
+        self.write_text(&format!("{line}\n"))
     }
 
     /// Writes text without a newline and flushes it, as for a prompt.
     pub(crate) fn write_without_newline(&self, text: &str) -> Result<(), Fault> {
-        self.text(text.to_owned())?;
+        self.write_text(text)?;
         self.flush()
     }
 
-    fn text(&self, text: String) -> Result<(), Fault> {
+    /// Writes text without a newline, and leaves it in the buffer.
+    pub(crate) fn write_text(&self, text: &str) -> Result<(), Fault> {
         if self.out_is_terminal {
-            self.write_bytes(&[escaped(&text).as_bytes()])
+            self.write_bytes(&[escaped(text).as_bytes()])
         } else {
             self.write_bytes(&[text.as_bytes()])
         }
@@ -230,7 +231,7 @@ impl Screen {
         drop(inner);
         match place {
             // Ignore errors, since standard output may be closed.
-            EventOutput::Stdout => drop(self.text(format!("{block}\n")).and_then(|()| self.flush())),
+            EventOutput::Stdout => drop(self.write_text(&format!("{block}\n")).and_then(|()| self.flush())),
             EventOutput::Stderr => self.note(&block),
         }
     }

@@ -128,7 +128,7 @@ impl Sink {
 
     fn write_text(&mut self, text: &str) -> Result<(), Fault> {
         match self {
-            Self::Screen(out) => out.screen().write_without_newline(text),
+            Self::Screen(out) => out.screen().write_text(text),
             Self::File { out, target, is_terminal } => {
                 let text = if *is_terminal { escaped(text) } else { text.into() };
                 out.write_all(text.as_bytes()).map_err(|error| unwritable(target, &error))

@@ -1,7 +1,6 @@
 //! `zabra data compare`: shows the differences between two snapshots. Mirrors `SnapshotComparer`.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -50,7 +49,6 @@ struct Subtree {
 struct MeasuredSnapshot {
     subtrees: Vec<Subtree>,
     levels: Vec<Vec<usize>>,
-    by_path: BTreeMap<String, usize>,
 }
 
 impl MeasuredSnapshot {
@@ -92,8 +90,7 @@ impl MeasuredSnapshot {
                 subtrees[parent].bytes += bytes;
             }
         }
-        let by_path = subtrees.iter().enumerate().map(|(at, subtree)| (subtree.path.clone(), at)).collect();
-        Self { subtrees, levels, by_path }
+        Self { subtrees, levels }
     }
 
     fn describe(&self, page: &mut BufferedStdout) -> Result<(), Failure> {
@@ -113,19 +110,20 @@ impl MeasuredSnapshot {
 
     /// Returns a node's children sorted by path, or `None` if the node does not exist.
     fn children(&self, path: &str) -> Option<Vec<&Subtree>> {
-        self.by_path.get(path).map(|&at| self.sorted(&self.subtrees[at].children))
+        self.subtrees.iter().find(|it| it.path == path).map(|it| self.sorted(&it.children))
     }
 
     fn sorted(&self, places: &[usize]) -> Vec<&Subtree> {
         let mut subtrees: Vec<_> = places.iter().map(|&at| &self.subtrees[at]).collect();
-        subtrees.sort_by(|a, b| java_cmp(&a.path, &b.path));
+        subtrees.sort_unstable_by(|a, b| java_cmp(&a.path, &b.path));
         subtrees
     }
 }
 
 /// Compares strings by UTF-16 code unit, as Java does.
 fn java_cmp(a: &str, b: &str) -> Ordering {
-    a.encode_utf16().cmp(b.encode_utf16())
+    // Decoding is slow, and both orders agree unless each string has a character outside ASCII.
+    if a.is_ascii() || b.is_ascii() { a.cmp(b) } else { a.encode_utf16().cmp(b.encode_utf16()) }
 }
 
 fn seconds(took: Duration) -> String {
