@@ -176,6 +176,10 @@ def needles(server: Filled) -> int:
     return server.tree.needles
 
 
+CONSOLE_DELETE = deleting("console", "recursive delete", delete_in_console)
+# The console refuses to delete more than 100,000 znodes, which the other large trees have.
+DELETABLE_SHAPES = ("deep", "chain", "values", "acls")
+
 # Reads come first, because they expect only the tree. Each change then leaves what the next one needs.
 FEATURES: list[Feature[Filled]] = [
     read(f"ls -R {ROOT}", lambda it: counts(it, ROOT, size())),
@@ -222,7 +226,7 @@ FEATURES: list[Feature[Filled]] = [
     copying("shell", "import", shell(f"import tree.json {COPY}"), with_export),
     deleting("shell", "deleteall", shell(f"deleteall {COPY}"), zkCli=zkcli(f"deleteall {COPY}")),
     copying("shell", "cp", shell(f"cp {ROOT} {COPY}")),
-    deleting("console", "recursive delete", delete_in_console),
+    CONSOLE_DELETE,
     copying(
         "command",
         "restore --path",
@@ -240,4 +244,9 @@ FEATURES: list[Feature[Filled]] = [
     ),
 ]
 
-SUITES = [Suite("zabra", shape.__name__, Filled.opener(shape), FEATURES) for shape in SHAPES]
+
+def features_of(shape: str) -> list[Feature[Filled]]:
+    return [it for it in FEATURES if it is not CONSOLE_DELETE or shape in DELETABLE_SHAPES]
+
+
+SUITES = [Suite("zabra", it.__name__, Filled.opener(it), features_of(it.__name__)) for it in SHAPES]
