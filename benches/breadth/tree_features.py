@@ -165,6 +165,12 @@ def delete_in_console(server: Filled) -> None:
     server.console("node", "DELETE", path=COPY, recursive="true", **conditions)
 
 
+def delete_with_zkcli(server: Filled) -> None:
+    # Its default batch of 1,000 paths can exceed the size limit of a request.
+    batch = " -b 100" if server.tree.form.endswith("one chain") else ""
+    zkcli(f"deleteall {COPY}{batch}")(server)
+
+
 def before_restore(server: Filled) -> None:
     with_backup(server)
     shutil.rmtree(server.work / "drill", ignore_errors=True)
@@ -224,7 +230,7 @@ FEATURES: list[Feature[Filled]] = [
     Feature("command", "data export", counts(zabra(f"data export {LEFT} {ROOT}"), '{"path":', size())),
     Feature("command", "restart of `server`", Filled.restart, after=has(ROOT, True)),
     copying("shell", "import", shell(f"import tree.json {COPY}"), with_export),
-    deleting("shell", "deleteall", shell(f"deleteall {COPY}"), zkCli=zkcli(f"deleteall {COPY}")),
+    deleting("shell", "deleteall", shell(f"deleteall {COPY}"), zkCli=delete_with_zkcli),
     copying("shell", "cp", shell(f"cp {ROOT} {COPY}")),
     CONSOLE_DELETE,
     copying(

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use crate::event_log::LogEntry;
 use crate::host::{Host, HostPlan, HostReport};
-use crate::id::{DiskId, HostId, NetworkId, PoolId, VmId, VolumeId};
+use crate::id::{DiskId, HostId, JobId, NetworkId, PoolId, VmId, VolumeId};
 use crate::job::{Job, Receipt};
 use crate::lookup::Lookup;
 use crate::network::Lease;
@@ -30,7 +30,8 @@ pub enum Changes {
     #[default]
     Any,
     /// Only these VMs have changed: their own records, their volumes, or their entries in plans, reports and pages. Besides,
-    /// jobs, storage tasks, detached volumes, snapshots, receipts, events and the markers of quotas may have changed.
+    /// the jobs of any VM or volume may have changed, and so may storage tasks, detached volumes, snapshots, receipts, events
+    /// and the markers of quotas.
     Vms(BTreeSet<VmId>),
 }
 
@@ -56,6 +57,7 @@ impl Changes {
 /// The part of a znode's earlier content that shows whom its change concerns.
 enum Before {
     Irrelevant,
+    Job(JobId),
     Vm { id: VmId, addresses: Vec<(NetworkId, Lease)>, system_user: Option<u32> },
     Volume { id: VolumeId, vm: Option<VmId> },
     HostPlan(HostId, Box<HostPlan>),
@@ -75,6 +77,9 @@ impl Before {
         if let Some((id, _)) = path.locate::<Vm>() {
             let (addresses, system_user) = (addresses(world, id).collect(), system_user(world, id));
             return Some(Self::Vm { id, addresses, system_user });
+        }
+        if let Some((id, _)) = path.locate::<Job>() {
+            return is_confined_job(world, id).then_some(Self::Job(id));
         }
         if let Some((id, _)) = path.locate::<VolumeSpec>() {
             return Some(Self::Volume { id, vm: attached_vm(world, id) });
@@ -100,8 +105,7 @@ impl Before {
                 ("changes", _) => Some(Self::Irrelevant),
                 _ => None,
             },
-            _ => (path.locate::<Job>().is_some()
-                || path.locate::<Snapshot>().is_some()
+            _ => (path.locate::<Snapshot>().is_some()
                 || path.locate::<VmSnapshot>().is_some()
                 || path.locate::<LogEntry>().is_some()
                 || path.locate::<Receipt>().is_some()
@@ -116,6 +120,7 @@ impl Before {
     fn compare(self, world: &World, vms: &mut BTreeSet<VmId>) -> Option<()> {
         let is_confined = match self {
             Self::Irrelevant => true,
+            Self::Job(id) => is_confined_job(world, id),
             // The address that a VM gives up may stay in its page, and its new user id may be that of another VM.
             Self::Vm { id, addresses: earlier, system_user: user } => {
                 vms.insert(id);
@@ -209,6 +214,14 @@ fn owners(world: &World, disks: Vec<DiskId>) -> impl Iterator<Item = VmId> {
     disks
         .into_iter()
         .flat_map(|disk| world.vms.find(Lookup::Disk(disk)).map(|(vm, _)| vm).chain([disk.vm_if_root()]))
+}
+
+/// Returns whether a job is absent, or is about a VM or a volume.
+fn is_confined_job(world: &World, id: JobId) -> bool {
+    world
+        .jobs
+        .get(&id)
+        .is_none_or(|it| it.target.id::<VmId>().is_some() || it.target.id::<VolumeId>().is_some())
 }
 
 fn attached_vm(world: &World, volume: VolumeId) -> Option<VmId> {

@@ -54,17 +54,13 @@ use super::work::JobRun;
 
 /// Plans everything except the jobs on volumes, which the volume job loop passes to this module.
 pub(super) fn plan(round: &mut Round<'_>) {
-    if round.is_full() {
-        records::release_readers(round);
-        fail_abandoned(round);
-    }
+    records::release_readers(round);
+    fail_abandoned(round);
     let in_use = snapshots_in_use(round.world);
     run_snapshot_jobs(round, &in_use);
     vm_snapshot::plan(round, &in_use);
-    if round.is_full() {
-        records::mark_lost(round);
-        records::mark_returned(round);
-    }
+    records::mark_lost(round);
+    records::mark_returned(round);
     policy::plan(round, &in_use);
     extract::expire(round);
 }

@@ -43,9 +43,7 @@ pub(super) fn plan(round: &mut Round<'_>) {
         }
         round.end_decision_about(job.target);
     }
-    if round.is_full() {
-        release_abandoned_locks(round);
-    }
+    release_abandoned_locks(round);
 }
 
 fn dispatch(op: &mut VolumeOperation<'_, '_>) -> JobStep {

@@ -145,9 +145,10 @@ fn start_fails_with_the_cause_if_the_host_finds_its_bridge_missing() {
     let start = cloud.submit(vm, &VmCommand::Start { host: None });
     cloud.control();
     cloud.hosts.values_mut().nth(1).unwrap().next_start_fails = true;
-    cloud.step_agents(true);
+    while cloud.step_agents(true) {}
+    assert!(cloud.hosts.values().any(|host| host.failures.contains_key(&vm)));
     cloud.hosts.values_mut().for_each(|host| host.networking.kernel.lacks_bridge = true);
-    cloud.step_agents(true);
+    while cloud.step_agents(true) {}
     cloud.settle();
     assert!(cloud.error_of(start).contains("lack the bridge"), "{}", cloud.error_of(start));
     cloud.set_bridges([false, true, false]);
