@@ -45,8 +45,7 @@ pub struct HistoriesArguments {
 pub(super) fn run(arguments: &HistoriesArguments) -> Result<(), Failure> {
     let resolve = if arguments.keep.is_some() { Remote::new } else { Remote::ignoring_chroot };
     let remote = resolve(&arguments.remote)?;
-    let query = if arguments.accept_loss { accept::settled_histories } else { Remote::histories };
-    let (members, problems) = query(&remote)?;
+    let (members, problems) = remote.histories()?;
     problems.iter().for_each(|problem| print_stderr(&format!("warning: {problem}")));
     let comparison = Comparison::new(&members);
     let split = comparison.split().map(|text| Failure::new(Code::Unexpected, text));

@@ -235,7 +235,7 @@ fn ensemble_obeys_the_sasl_super_user_with_and_without_a_quorum() {
     (1..=3).for_each(|id| ensemble.server_mut(id).kill().unwrap());
     fs::remove_dir_all(ensemble.server(2).data_dir().join("version-2")).unwrap();
     (1..=2).for_each(|id| ensemble.server_mut(id).spawn().unwrap());
-    // The command fails until it reaches both servers.
+    // The command fails until the election has begun to wait.
     eventually("the loss is accepted, and a leader is elected", || {
         let output = run(&admin, &all[..2].join(","), "ensemble histories --accept-loss --yes");
         let is_served = run(&admin, &all[0], "shell get /app").stdout.trim_ascii() == b"kept";

@@ -15,8 +15,6 @@ use crate::shared::remote::{MemberHistory, Remote};
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a member may take to learn of the decision.
 const CONSENT_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long members that have just started may take to elect a leader, or to begin to wait.
-const START_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Serialize)]
@@ -34,23 +32,6 @@ impl Outcome {
             Self { acknowledged: true, .. } => "The ensemble no longer reports the missing transactions.",
             _ => "None of these members reports a loss, or waits for a voter.",
         }
-    }
-}
-
-/// Returns whether the election has neither ended nor begun to wait.
-fn is_undecided(members: &[MemberHistory]) -> bool {
-    !members.iter().any(|it| it.server.survey.is_serving() || it.report.status.waiting.is_some())
-}
-
-/// Like [`Remote::histories`], but gives the election time. Scripts run the command right after they start the servers.
-pub(super) fn settled_histories(remote: &Remote) -> Result<(Vec<MemberHistory>, Vec<String>), Failure> {
-    let start = Instant::now();
-    loop {
-        let (members, problems) = remote.histories()?;
-        if !is_undecided(&members) || start.elapsed() > START_TIMEOUT {
-            return Ok((members, problems));
-        }
-        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -78,9 +59,10 @@ pub(super) fn run(
     {
         return Err(Failure::new(Code::Unexpected, format!("nothing was changed. {}", problems(member))));
     }
-    if with_loss.is_none() && is_undecided(members) {
+    // Waiting for the election here would give up a voter that is merely slow to start.
+    if waiting.or(with_loss).is_none() && !members.iter().any(|it| it.server.survey.is_serving()) {
         let text = "nothing was changed: none of these members serves clients, and no election waits for a decision. \
-                    Start a quorum of the voters, and check `zabra status`";
+                    Start all voters that you have, and run this command when `zabra status` advises it";
         return Err(Failure::new(Code::Unexpected, text));
     }
     let outcome = Outcome { elected: waiting.is_some(), acknowledged: with_loss.is_some() };
