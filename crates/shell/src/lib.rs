@@ -501,9 +501,10 @@ impl Shell {
         }
         let parsed = command.parse(words, out.mode());
         let parsed = parsed.map_err(|fault| Fault { code: Fault::MISUSE, ..fault })?;
-        let call = Call { command, parsed, out: out.clone() };
+        let call = Call::new(command, parsed, out.clone());
         self.announce_target(&call);
         if let Err(fault) = self.run_call(command, &call).await {
+            call.report_partial_result();
             return Err(if call.mode().makes_extra_checks() {
                 self.add_cause_hint(fault, &call).await
             } else {

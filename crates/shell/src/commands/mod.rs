@@ -12,6 +12,7 @@ mod watch;
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::{Mutex, PoisonError};
 
 use serde_json::Value;
 use zabra_cli::suggest::closest_match;
@@ -106,6 +107,8 @@ pub(crate) struct Call {
     pub(crate) parsed: Parsed,
     /// The destination for the command's output.
     pub(crate) out: Out,
+    /// The state that the command leaves behind if it fails or is interrupted now.
+    partial_result: Mutex<Option<String>>,
 }
 
 impl Command {
@@ -184,6 +187,22 @@ const LEGACY_WATCH: [&str; 3] = ["get", "ls", "stat"];
 const LEGACY_WATCH_WORDS: [&str; 3] = ["watch", "true", "1"];
 
 impl Call {
+    pub(crate) const fn new(command: &'static Command, parsed: Parsed, out: Out) -> Self {
+        Self { command, parsed, out, partial_result: Mutex::new(None) }
+    }
+
+    /// Describes the state that the following writes leave behind if they do not finish.
+    pub(crate) fn set_partial_result(&self, text: String) {
+        *self.partial_result.lock().unwrap_or_else(PoisonError::into_inner) = Some(text);
+    }
+
+    /// Prints that description, after the command has failed or was interrupted.
+    pub(crate) fn report_partial_result(&self) {
+        if let Some(text) = self.partial_result.lock().unwrap_or_else(PoisonError::into_inner).take() {
+            self.out.note(text);
+        }
+    }
+
     /// Returns whether an option was given.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.parsed.has(name)

@@ -182,3 +182,21 @@ fn copy_move_and_overwrite_are_refused_before_any_write() {
     assert!(client.exists("/u").wait().unwrap().is_none());
     assert_eq!(client.get("/t/n0").wait().unwrap().0, "v");
 }
+
+#[test]
+fn failed_move_says_which_side_is_complete() {
+    let server = start(&[]);
+    let address = server.connect_string();
+    succeed(&address, "import -", &export(children(1500, 1)));
+    succeed(&address, "create /closed x world:anyone:r", "");
+    succeed(&address, "setAcl /t world:anyone:cra", "");
+    for (line, said) in
+        [("mv /t /closed/u", "/t is unchanged"), ("mv /t /u", "keep /u: all nodes were copied")]
+    {
+        let output = shell(&address, line, "");
+        assert!(
+            !output.status.success() && String::from_utf8_lossy(&output.stderr).contains(said),
+            "{output:?}"
+        );
+    }
+}

@@ -92,8 +92,12 @@ fn copy<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
         } else {
             call.out
                 .note("the subtree is too large for one transaction: other clients may see a partial result");
+            call.set_partial_result(format!("{source} is unchanged, and {target} may be an incomplete copy"));
             writer.create_all(&new, &Progress::with_total(&call.out, plan.new.len(), "creating")).await?;
             if moving {
+                call.set_partial_result(format!(
+                    "keep {target}: all nodes were copied there, and some of them may be gone from {source}"
+                ));
                 let progress = Progress::with_total(&call.out, plan.new.len(), "deleting");
                 writer.delete_all(new.len(), |at| plan.source_of(new.len() - 1 - at), &progress).await?;
             }
