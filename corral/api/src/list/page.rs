@@ -28,8 +28,12 @@ impl Window {
             (Some(page @ 1..), Some(size @ 1..=PAGE_MAX)) => {
                 ((page as usize - 1).saturating_mul(size as usize), size as usize)
             }
+            (Some(..=0), Some(_)) => return Err(invalid!("page", "must be at least 1")),
             (Some(_), Some(_)) => {
-                return Err(invalid!("page", "must be at least 1, and pagesize must be at most {PAGE_MAX}"));
+                return Err(invalid!(
+                    "pagesize",
+                    "must be from 1 to {PAGE_MAX}, or -1 without page for all rows"
+                ));
             }
             _ => return Err(ApiError::parameter("page and pagesize must be passed together")),
         };

@@ -1,6 +1,7 @@
 //! The results of the jobs of volumes and snapshots.
 
 use corral_model::{Job, JobId, SnapshotCommand, VmSnapshotCommand, VolumeCommand};
+use serde_json::Value;
 
 use super::volume::transfer;
 use super::{backup, snapshot, template, vm_snapshot};
@@ -57,6 +58,20 @@ pub(super) fn result(request: &Request<'_>, id: JobId, job: &Job) -> Option<Answ
         job.decode::<VmSnapshotCommand>()?;
         None
     };
-    let stored = || stored.filter(|result| result.is_object()).map(Answer::new);
+    let stored = || stored.filter(|result| result.is_object()).map(|result| as_finished(result.clone(), job));
     Some(current.or_else(stored).unwrap_or_else(Answer::success))
+}
+
+/// Gives a new snapshot the state that its successful job has left. The controller deletes snapshots by itself, so no
+/// command could keep that result.
+fn as_finished(mut queued: Value, job: &Job) -> Answer {
+    let (pointer, state) = match job.decode() {
+        Some((_, VolumeCommand::Snapshot(_))) => ("/snapshot/state", "BackedUp"),
+        Some((_, VolumeCommand::SnapshotVm(_))) => ("/vmsnapshot/state", "Ready"),
+        _ => return Answer::new(&queued),
+    };
+    if let Some(stored) = queued.pointer_mut(pointer) {
+        *stored = state.into();
+    }
+    Answer::new(&queued)
 }

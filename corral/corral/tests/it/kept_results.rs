@@ -1,6 +1,7 @@
 //! The result of a finished job outlives the resource in it.
 
 use serde_json::Value;
+use zabra_testkit::eventually;
 
 use crate::cloud::Cloud;
 use crate::networks::id;
@@ -65,4 +66,20 @@ fn job_that_ends_during_the_expunge_still_shows_its_vm() {
         let job = admin.response("queryAsyncJobResult", &[("jobid", text(&stop["jobid"]))]);
         assert_eq!(job["jobresult"]["virtualmachine"]["name"], "web", "{job}");
     }
+}
+
+#[test]
+fn snapshot_that_ends_during_the_expunge_is_not_shown_as_unfinished() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    let vm = id(&admin.deploy(&[("name", "web")]));
+    let snapshot = admin.response("createVMSnapshot", &[("virtualmachineid", &vm)]);
+    admin.send(&format!("destroyVirtualMachine id={vm} expunge=true"));
+    eventually("the snapshot is deleted", || {
+        admin.send("listVMSnapshot")["vmSnapshot"][0].is_null().then_some(())
+    });
+    let job = admin.response("queryAsyncJobResult", &[("jobid", text(&snapshot["jobid"]))]);
+    // The expunge may also overtake the snapshot, and make it fail.
+    assert!(job["jobstatus"] == 2 || job["jobresult"]["vmsnapshot"]["state"] == "Ready", "{job}");
 }
