@@ -4,6 +4,7 @@ use corral_daemon::Failure;
 use corral_responses::{ApiCommand, Project, VirtualMachine, Volume, Zone};
 use serde::de::DeserializeOwned;
 use zabra_cli::escape::one_field;
+use zabra_cli::suggest::closest_match;
 
 use super::resources::{Listed, Named};
 use super::response::{self, Row};
@@ -14,6 +15,8 @@ pub(crate) const PAGE_SIZE: usize = 500;
 
 /// The number of names that an error suggests.
 const NAMES_SHOWN: usize = 20;
+/// The number of names that are downloaded to find the one that a user has mistyped. It is one page of the API.
+const NAMES_COMPARED: usize = 500;
 
 /// The maximum number of characters in a filter.
 const FILTER_MAX: usize = 255;
@@ -119,7 +122,7 @@ impl Client {
         if id_filter(name).is_some() || !candidates.is_empty() {
             return unknown::<T>(name, &names(candidates, candidates.len()));
         }
-        let first = self.send(T::COMMAND, &[("page", "1"), ("pagesize", &NAMES_SHOWN.to_string())]);
+        let first = self.send(T::COMMAND, &[("page", "1"), ("pagesize", &NAMES_COMPARED.to_string())]);
         let others = first.and_then(|first| {
             Ok(names(&response::rows(&first)?, first["count"].as_u64().unwrap_or_default() as usize))
         });
@@ -221,6 +224,10 @@ fn suggest<'a>(typed: &str, names: impl Iterator<Item = &'a str>, count: usize) 
     let (mut names, typed): (Vec<_>, _) = (names.map(one_field).collect(), typed.to_lowercase());
     if let Some(meant) = names.iter().find(|name| name.to_lowercase() == typed) {
         return format!("names are case-sensitive: did you mean {meant}?");
+    }
+    let known: Vec<&str> = names.iter().map(|name| &**name).collect();
+    if let Some(meant) = closest_match(&typed, &known).filter(|_| count > NAMES_SHOWN) {
+        return format!("did you mean {meant}?");
     }
     names.truncate(NAMES_SHOWN);
     match count.saturating_sub(names.len()) {

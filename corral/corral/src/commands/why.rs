@@ -68,7 +68,7 @@ pub(crate) fn run(client: &Client, name: &str) -> Result<(), Failure> {
         _ => Err(client.of_other_owners::<VirtualMachine>(name).unwrap_or_else(|| {
             let failure = client.no_such(&machines, name);
             Failure::Refused(format!(
-                "{failure}. No volume, network, load balancer or host has that name either"
+                "{failure}\nNo volume, network, load balancer or host has that name either"
             ))
         })),
     }

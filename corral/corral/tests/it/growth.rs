@@ -86,6 +86,7 @@ fn typo_suggests_the_first_names_and_counts_the_others() {
     }
     cloud.assert_refused(&[
         ("show typo", "vm19, vm20 and 3 more"),
+        ("show mv23", "did you mean vm23?"),
         ("show VM23", "did you mean vm23?"),
         ("volume grow typo 9G", " and 3 more"),
     ]);
