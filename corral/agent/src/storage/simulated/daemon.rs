@@ -107,7 +107,13 @@ impl Daemon {
         match command {
             "qmp_capabilities" => {}
             "query-named-block-nodes" => return Ok(self.nodes.iter().map(describe_node).collect()),
-            "query-block-exports" => return Ok(self.exports.keys().map(|id| json!({ "id": id })).collect()),
+            "query-block-exports" => {
+                return Ok(self
+                    .exports
+                    .iter()
+                    .map(|(id, node)| json!({ "id": id, "node-name": node }))
+                    .collect());
+            }
             "query-jobs" => return Ok(self.jobs.iter().map(|(id, job)| job.describe(id)).collect()),
             "blockdev-add" => {
                 let file = PathBuf::from(text(&arguments["file"], "filename"));

@@ -157,9 +157,7 @@ impl Exports {
     /// Removes the volume's NBD export for the host and VM epoch in `grant`, and disconnects its client. On
     /// return, none of that client's requests are in flight.
     pub(crate) async fn close(&self, volume: DiskId, grant: WriteGrant) -> Result<(), Error> {
-        let mut daemon = self.daemon.lock().await;
-        let node = daemon.node(volume.as_bytes()).await?.0;
-        daemon.close(&node, &id(volume, grant)).await
+        self.daemon.lock().await.close(&id(volume, grant)).await
     }
 
     /// Makes `qemu-storage-daemon` close a volume's file. Otherwise the daemon would keep using the old file
@@ -348,8 +346,7 @@ impl Daemon {
         let shared: BTreeSet<TemplateId> =
             ids.iter().filter_map(|id| id.strip_prefix("image-")?.parse().ok()).collect();
         for gone in shared.iter().filter(|shared| images.iter().all(|(template, _)| template != *shared)) {
-            let node = self.node(gone.as_bytes()).await?.0;
-            self.close(&node, &image_name(*gone)).await?;
+            self.close(&image_name(*gone)).await?;
         }
         for (template, file) in images.iter().filter(|(template, _)| !shared.contains(template)) {
             let export = Export { id: image_name(*template), name: image_name(*template), writes: None };
@@ -444,7 +441,11 @@ impl Daemon {
         self.run("block-export-add", export).await.map(drop)
     }
 
-    async fn close(&mut self, node: &str, id: &str) -> Result<(), Error> {
+    async fn close(&mut self, id: &str) -> Result<(), Error> {
+        // QEMU cannot list its nodes while one of them has a corrupt image, and only closing that one ends this.
+        let exports = self.run("query-block-exports", json!({})).await?;
+        let export = exports.as_array().into_iter().flatten().find(|export| export["id"] == id);
+        let node = export.map_or_default(|export| export["node-name"].clone());
         self.run("block-export-del", json!({ "id": id, "mode": "hard" })).await?;
         // The QMP response arrives while client requests may still be running, so wait for the event that is
         // sent after they have finished.
@@ -470,7 +471,7 @@ fn is_absent(error: &io::Error) -> bool {
 /// the last byte of the id. If that name belongs to another file, the whole id is encoded instead.
 fn choose_node(nodes: &Nodes, id: &[u8; 16]) -> (String, bool) {
     let usual = format!("n{}", hex(&id[..15]));
-    let (whole, own_file) = (encode_id("w", id), format!("{}.qcow2", DiskId::from_bytes(*id)));
+    let (whole, own_file) = (encode_id("w", id), format!("{}.", DiskId::from_bytes(*id)));
     let is_taken = nodes.get(&usual).is_some_and(|file| !file.contains(&own_file));
     let name = if is_taken || nodes.contains_key(&whole) { whole } else { usual };
     let exists = nodes.contains_key(&name);
@@ -531,6 +532,42 @@ mod tests {
         nodes.remove(&names[0]);
         assert_eq!(choose_node(&nodes, &second), (names[1].clone(), true));
         assert_eq!(decode_id("w", &names[1]), Some(second));
+    }
+
+    #[test]
+    fn node_of_an_iso_is_found() {
+        let name = choose_node(&Nodes::new(), VOLUME.as_bytes()).0;
+        let nodes = Nodes::from([(name.clone(), format!("/images/{VOLUME}.iso"))]);
+        assert_eq!(choose_node(&nodes, VOLUME.as_bytes()), (name, true));
+    }
+
+    #[tokio::test]
+    #[ignore = "needs qemu-img and qemu-storage-daemon"]
+    async fn corrupt_volume_can_be_closed() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = directory.path().join(format!("{VOLUME}.qcow2"));
+        let mut create = process::command("qemu-img");
+        let create = create.args(["create", "-q", "-f", "qcow2"]).arg(&disk).arg("1M").status().await;
+        assert!(create.unwrap().success());
+        // The first entry of the L1 table gets an unaligned offset.
+        let mut image = std::fs::read(&disk).unwrap();
+        let table = u64::from_be_bytes(image[40..48].try_into().unwrap()) as usize;
+        image[table..table + 8].copy_from_slice(&0x8000_0000_0005_0200_u64.to_be_bytes());
+        std::fs::write(&disk, image).unwrap();
+        let address = SocketAddr::from(([127, 0, 0, 1], zabra_testkit::free_port().unwrap()));
+        let exports = Exports::at(address, directory.path());
+        exports.open(VOLUME, (grant(1), None), &disk, CacheMode::WriteBack).await.unwrap();
+        let mut read = process::command("qemu-img");
+        read.args(["convert", "-f", "raw", &format!("nbd://{address}/{}", volume_name(VOLUME, grant(1)))]);
+        assert!(!read.arg(directory.path().join("copy")).output().await.unwrap().status.success());
+
+        drop(exports);
+        let exports = Exports::at(address, directory.path());
+        let closed = exports.close(VOLUME, grant(1)).await;
+        let nodes = exports.daemon.lock().await.nodes().await.map(Nodes::len);
+        drop(exports);
+        Exports::stop_daemon(directory.path()).await.unwrap();
+        assert_eq!((closed.unwrap(), nodes.unwrap()), ((), 0));
     }
 
     /// Whether `qemu-img` can open the export with this name.

@@ -256,7 +256,7 @@ impl Daemon {
 
     async fn withdraw(&mut self, node: String) -> Result<(), Error> {
         if self.ids().await?.contains(&node) {
-            self.close(&node, &node).await
+            self.close(&node).await
         } else {
             self.delete_node(&node).await
         }
