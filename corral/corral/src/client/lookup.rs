@@ -15,8 +15,6 @@ pub(crate) const PAGE_SIZE: usize = 500;
 
 /// The number of names that an error suggests.
 const NAMES_SHOWN: usize = 20;
-/// The number of names that are downloaded to find the one that a user has mistyped. It is one page of the API.
-const NAMES_COMPARED: usize = 500;
 
 /// The maximum number of characters in a filter.
 const FILTER_MAX: usize = 255;
@@ -122,7 +120,7 @@ impl Client {
         if id_filter(name).is_some() || !candidates.is_empty() {
             return unknown::<T>(name, &names(candidates, candidates.len()));
         }
-        let first = self.send(T::COMMAND, &[("page", "1"), ("pagesize", &NAMES_COMPARED.to_string())]);
+        let first = self.send(T::COMMAND, &[("page", "1"), ("pagesize", &PAGE_SIZE.to_string())]);
         let others = first.and_then(|first| {
             Ok(names(&response::rows(&first)?, first["count"].as_u64().unwrap_or_default() as usize))
         });
