@@ -37,15 +37,24 @@ pub(super) struct Names<'t> {
 
 /// Returns the first `limit` child names that sort after `after` and start with `prefix`.
 pub(super) fn names<'t>(node: NodeRef<'t>, after: &str, prefix: &str, limit: usize) -> Names<'t> {
-    let mut names: Vec<&str> =
-        node.cached_children().filter(|name| *name > after && name.starts_with(prefix)).collect();
-    let matching_count = names.len();
-    if limit < matching_count {
+    let (mut names, mut matching, mut bound) = (Vec::new(), 0, None);
+    for name in node.cached_children().filter(|name| *name > after && name.starts_with(prefix)) {
+        matching += 1;
+        // Most names of a large directory then need only one more comparison.
+        if bound.is_none_or(|bound| name < bound) {
+            names.push(name);
+            if names.len() / 2 > limit {
+                bound = Some(*names.select_nth_unstable(limit).1);
+                names.truncate(limit);
+            }
+        }
+    }
+    if limit < names.len() {
         names.select_nth_unstable(limit);
         names.truncate(limit);
     }
     names.sort_unstable();
-    Names { names, matching: matching_count }
+    Names { names, matching }
 }
 
 /// The znodes that a walk may reach.
@@ -230,6 +239,17 @@ mod tests {
         let tree = tree_of(&paths);
         assert_eq!(rest(&tree, "/n", None), paths);
         assert!(tree.1.get() <= 5 * paths.len(), "{} lookups", tree.1.get());
+    }
+
+    #[test]
+    fn page_has_the_first_names_of_a_shuffled_directory() {
+        let tree = tree_of(&Vec::from_iter((0..500).map(|number| format!("/n{:03}", number * 137 % 500))));
+        for limit in [0, 1, 7, 399, 400] {
+            let page = names(tree.0.get("/").unwrap(), "n099", "n", limit);
+            let expected: Vec<_> = (100..500).take(limit).map(|number| format!("n{number}")).collect();
+            assert_eq!(page.names, expected);
+            assert_eq!(page.matching, 400);
+        }
     }
 
     #[test]
