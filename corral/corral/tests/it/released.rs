@@ -30,7 +30,9 @@ const LOCAL_FIELDS: [&str; 12] = [
 
 /// Known errors in the recorded responses of earlier releases. Each entry has the suffix of the field's JSON
 /// path, the recorded value and the correct value.
-const CORRECTED: [(&str, &str, &str); 6] = [
+const CORRECTED: [(&str, &str, &str); 7] = [
+    // The job had succeeded, and its snapshot was deleted since.
+    (".jobresult.vmsnapshot.state", "Creating", "Ready"),
     // The image `hello` is a raw disk.
     (".template[0].format", "QCOW2", "RAW"),
     (".description", "deploying b8485959-2369-4ea3-b11c-e4e532dae170", "deploying expunged"),
