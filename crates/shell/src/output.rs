@@ -96,6 +96,7 @@ impl Out {
 #[derive(Debug)]
 pub(crate) struct Screen {
     out_is_terminal: bool,
+    out_is_file: bool,
     err_is_terminal: bool,
     inner: Mutex<Inner>,
 }
@@ -125,8 +126,10 @@ impl Screen {
     /// Creates a screen for this process's standard streams.
     pub(crate) fn new() -> Self {
         let out = BufWriter::new(io::stdout());
+        let about = io::stdout().as_fd().try_clone_to_owned().and_then(|it| File::from(it).metadata());
         Self {
             out_is_terminal: io::stdout().is_terminal(),
+            out_is_file: about.is_ok_and(|it| it.is_file()),
             err_is_terminal: io::stderr().is_terminal(),
             inner: Mutex::new(Inner { out, editor: None, waiting: Vec::new(), bar: None }),
         }
@@ -135,8 +138,7 @@ impl Screen {
     /// Returns whether standard output is redirected to a regular file, in which case results cannot
     /// interleave with text on the terminal.
     pub(crate) fn stdout_is_file(&self) -> bool {
-        let stdout = io::stdout().as_fd().try_clone_to_owned();
-        stdout.and_then(|stdout| File::from(stdout).metadata()).is_ok_and(|stdout| stdout.is_file())
+        self.out_is_file
     }
 
     /// Returns whether standard output is a terminal.
@@ -200,9 +202,9 @@ impl Screen {
 
     fn write_bytes(&self, pieces: &[&[u8]]) -> Result<(), Fault> {
         let mut inner = self.lock();
-        check_write(
-            inner.with_bar_suspended(|inner| pieces.iter().try_for_each(|piece| inner.out.write_all(piece))),
-        )
+        let write = |inner: &mut Inner| pieces.iter().try_for_each(|piece| inner.out.write_all(piece));
+        // Hiding the bar costs a flush and a redraw, and a file does not share the terminal with it.
+        check_write(if self.out_is_file { write(&mut inner) } else { inner.with_bar_suspended(write) })
     }
 
     /// Writes a line to standard error, after flushing standard output.

@@ -200,3 +200,18 @@ fn failed_move_says_which_side_is_complete() {
         );
     }
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn export_to_redirected_output_is_buffered() {
+    let (server, directory) = (start(&[]), TempDir::new().unwrap());
+    let address = server.connect_string();
+    succeed(&address, "import -", &export(children(5000, 1)));
+    // A process's counters include those of the children that it has waited for.
+    let script = r#""$0" shell -server "$1" export /t >"$2" && cat /proc/$$/io && true"#;
+    let mut command = Command::new("sh");
+    command.args(["-c", script]).arg(crate::zabra_bin()).arg(address).arg(directory.path().join("t.json"));
+    let counters = String::from_utf8(command.output().unwrap().stdout).unwrap();
+    let writes: u32 = counters.lines().find_map(|it| it.strip_prefix("syscw: ")).unwrap().parse().unwrap();
+    assert!((1..1000).contains(&writes), "{writes} write calls");
+}
