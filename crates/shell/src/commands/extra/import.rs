@@ -100,9 +100,7 @@ fn import<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
         let (created, set) = (new.len(), old.len());
         let progress = Progress::with_total(&call.out, created + set, "importing");
         let option = if call.has("overwrite") { "overwrite" } else { "skip" };
-        call.set_partial_result(format!(
-            "{target} may be partly imported; continue with `import --{option}`"
-        ));
+        call.set_partial_result(format!("if part of {target} was imported, repeat with `import --{option}`"));
         writer.create_all(&new, &progress).await.map_err(|fault| match fault.keeper {
             Some((KeeperError::NoNode, _)) if !parent.is_empty() => {
                 fault.hint(format!("--parents creates {parent}"))
