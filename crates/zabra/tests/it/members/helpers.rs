@@ -36,14 +36,25 @@ pub(crate) fn connect(server: &ServerProcess, session_timeout: Duration) -> Clie
     builder.connect_blocking(&server.addr().to_string()).unwrap()
 }
 
+/// Runs `requests` in a session that has ended on return. A dropped client closes its session in the background, and
+/// that transaction would race with the test's next step, such as a copy of the log.
+fn in_session<T>(server: &ServerProcess, requests: impl FnOnce(&Client) -> T) -> T {
+    let client = connect(server, TEST_TIMEOUT);
+    let result = requests(&client);
+    // An election can interrupt the close.
+    let _unconfirmed = client.close();
+    result
+}
+
 pub(crate) fn write(server: &ServerProcess, path: &str) {
-    connect(server, TEST_TIMEOUT).create(path, "kept").idempotent().wait().unwrap();
+    in_session(server, |client| client.create(path, "kept").idempotent().wait().unwrap());
 }
 
 pub(crate) fn has(server: &ServerProcess, path: &str) -> bool {
-    let client = connect(server, TEST_TIMEOUT);
-    client.sync("/").wait().unwrap();
-    client.exists(path).wait().unwrap().is_some()
+    in_session(server, |client| {
+        client.sync("/").wait().unwrap();
+        client.exists(path).wait().unwrap().is_some()
+    })
 }
 
 #[track_caller]
