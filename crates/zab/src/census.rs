@@ -212,7 +212,7 @@ impl Census {
             let record = report.record.as_ref();
             Conflict {
                 server: *server,
-                common: record.and_then(|record| record.lineage().common_point(self.own.lineage())),
+                common: record.and_then(|record| record.lineage().proven_common_point(self.own.lineage())),
                 last: report.rank.unwrap_or_default().1,
                 last_write: record.and_then(|record| record.lineage().last_write()),
                 has_quorum: record.is_some_and(HistoryRecord::is_established),

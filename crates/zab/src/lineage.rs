@@ -145,13 +145,21 @@ impl Lineage {
         self.contradicts(other) || self.is_cut_off_by(other) || other.is_cut_off_by(self)
     }
 
-    /// Returns the last transaction that both histories provably have.
+    /// Returns the last transaction that both histories have, unless they are clones of a standalone server.
     pub fn common_point(&self, other: &Self) -> Option<Zxid> {
         let (end, _) = self.comparable_epochs(other).find(|(_, is_same)| *is_same)?;
         let branches = [self.branch_at(end), other.branch_at(end)];
         let first_apart = branches.iter().flatten().map(|branch| branch.first).min();
         let first_apart = first_apart.filter(|_| branches[0] != branches[1]);
         Some(first_apart.map_or(end, |first| Zxid::from_raw(first.raw() - 1)))
+    }
+
+    /// Returns the last transaction that both histories provably have. Clones can have parted anywhere in the writes
+    /// of a standalone server.
+    pub(crate) fn proven_common_point(&self, other: &Self) -> Option<Zxid> {
+        let point = self.common_point(other)?;
+        let point = self.branch_at(point).map_or(point, |branch| Zxid::from_raw(branch.first.raw() - 1));
+        (!self.is_standalone_at(point)).then_some(point)
     }
 
     /// Returns whether a restore that is no fork follows `zxid`. It can have brought the data of any history.

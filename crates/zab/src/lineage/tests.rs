@@ -107,6 +107,18 @@ fn later_epoch_under_another_release_ends_the_empty_state() {
 }
 
 #[test]
+fn clones_of_a_standalone_server_provably_share_none_of_its_writes() {
+    let (short, long) = (committed(&[(0, 5, 1)]), committed(&[(0, 9, 1)]));
+    assert_eq!(short.lineage().proven_common_point(long.lineage()), None);
+
+    let mut member = committed(&[(1, 3, 1)]);
+    member.continue_standalone(zxid(1, 4), 7);
+    let [short, long] = [5, 9].map(|len| start(Some(&member), &log(&[(1, len, 1)]), len as usize).0);
+    assert_eq!(short.lineage().common_point(long.lineage()), Some(zxid(1, 5)));
+    assert_eq!(short.lineage().proven_common_point(long.lineage()), Some(zxid(1, 3)));
+}
+
+#[test]
 fn standalone_writes_differ_from_the_ensembles() {
     let mut stored = committed(&[(1, 3, 1)]);
     stored.continue_standalone(zxid(1, 4), 7);
