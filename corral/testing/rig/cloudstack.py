@@ -1,7 +1,6 @@
 """A minimal client of the CloudStack API, for a server on a host's loopback interface."""
 
 import base64
-import contextlib
 import hmac
 import http.client
 import json
@@ -21,13 +20,7 @@ class ApiError(Exception):
 
 def until_answer(condition: Callable[[], object], what: str, timeout: float = 300) -> None:
     """Like `until`, for a condition that calls an API server which may be unavailable for a while."""
-
-    def attempt() -> object:
-        with contextlib.suppress(ApiError, OSError):
-            return condition()
-        return None
-
-    until(attempt, what, timeout, 0.3)
+    until(condition, what, timeout, 0.3, tolerated=(ApiError, OSError))
 
 
 class Client:

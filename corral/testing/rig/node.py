@@ -10,9 +10,9 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
-T = TypeVar("T")
+from pykit.waiting import until as until
 
 CLONE_NEWNET = 0x40000000
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -24,16 +24,6 @@ def run(*command: str, stdin: str = "", check: bool = True, timeout: float = 120
     if check and done.returncode != 0:
         raise RuntimeError(f"{' '.join(command)} failed: {done.stderr}{done.stdout}")
     return done.stdout
-
-
-def until(condition: Callable[[], T | None], what: str, timeout: float = 60, interval: float = 0.1) -> T:
-    """Waits until `condition` returns a true value, and returns that value."""
-    deadline = time.monotonic() + timeout
-    while not (value := condition()):
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"waited {timeout} s for this in vain: {what}")
-        time.sleep(interval)
-    return value
 
 
 def spawn(function: Callable[..., object], *arguments: object) -> threading.Thread:

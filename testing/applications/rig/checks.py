@@ -8,6 +8,8 @@ import urllib.request
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
+from pykit.waiting import until
+
 TIMEOUT = 180
 STARTED = time.monotonic()
 # Each process adds a check that raises CheckError after a crash, so that `wait` fails at once.
@@ -42,19 +44,13 @@ def expect(what: str, actual: object, expected: object) -> None:
 
 def wait[T](what: str, condition: Callable[[], T | None]) -> T:
     """Polls `condition` until its result is true, and returns that result."""
-    deadline = time.monotonic() + TIMEOUT
-    while True:
+
+    def attempt() -> T | None:
         for check in CRASH_CHECKS:
             check()
-        reason = ""
-        try:
-            if result := condition():
-                return result
-        except UnavailableError as error:
-            reason = f": {error}"
-        if time.monotonic() > deadline:
-            raise CheckError(f"timed out after {TIMEOUT} s while waiting for {what}{reason}")
-        time.sleep(0.5)
+        return condition()
+
+    return until(attempt, what, TIMEOUT, 0.5, tolerated=(UnavailableError,), error=CheckError)
 
 
 def fetch(

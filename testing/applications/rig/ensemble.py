@@ -1,7 +1,6 @@
 """Three servers with the timeouts of ZooKeeper's sample configuration."""
 
 import base64
-import importlib
 import json
 import os
 import re
@@ -12,10 +11,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from .checks import CheckError, UnavailableError, expect, say, wait
+from pykit.ensemble import Server, harness, member
 
-# The module has no type annotations.
-harness: Any = importlib.import_module("interop.harness")
+from .checks import CheckError, UnavailableError, expect, say, wait
 
 SERVERS = "zk1:2181,zk2:2181,zk3:2181"
 HOSTS = "127.0.0.1 localhost\n127.0.1.1 zk1\n127.0.1.2 zk2\n127.0.1.3 zk3\n"
@@ -93,12 +91,9 @@ class Ensemble:
         env = {**os.environ, "ZABRA_SERVER": SERVERS, "CLIENT_JVMFLAGS": flags}
         return subprocess.run([harness.zabra_binary(), *words], capture_output=True, text=True, timeout=60, env=env)
 
-    def _start(self, n: int, is_zabra: bool) -> Any:
-        data = self._home / f"server{n}"
-        data.mkdir(exist_ok=True)
-        (data / "myid").write_text(str(n))
+    def _start(self, n: int, is_zabra: bool) -> Server:
         config = {**self._config, "clientPortAddress": f"zk{n}"}
-        server = harness.server("zabra" if is_zabra else "genuine", data_dir=data, port=2181, config=config)
+        server = member("zabra" if is_zabra else "genuine", n, config, self._home / f"server{n}", port=2181)
         server.properties.update(self._properties)
         server.log_path = self._home / f"server{n}.log"
         return server.start(wait=False)
@@ -107,8 +102,8 @@ class Ensemble:
         """Waits until all members are serving, and returns the leader's id."""
 
         def find() -> int | None:
-            for member in self._members.values():
-                if reason := member.died():
+            for server in self._members.values():
+                if reason := server.died():
                     raise CheckError(reason)
             replies = {n: ask(n, "srvr") for n in self._members}
             leaders = [n for n, reply in replies.items() if "Mode: leader" in reply]

@@ -1,9 +1,10 @@
 """Failures, waiting, and running commands."""
 
 import subprocess
-import time
 from collections.abc import Callable
 from pathlib import Path
+
+from pykit.waiting import until
 
 Result = subprocess.CompletedProcess[str]
 
@@ -19,11 +20,7 @@ def expect(condition: object, message: str) -> None:
 
 def wait_for[T](what: str, predicate: Callable[[], T | None], timeout: float = 120) -> T:
     """Polls `predicate` and returns its first true value."""
-    deadline = time.monotonic() + timeout
-    while not (value := predicate()):
-        expect(time.monotonic() < deadline, f"timed out after {timeout:g} s waiting for {what}")
-        time.sleep(0.4)
-    return value
+    return until(predicate, what, timeout, 0.4, error=Failure)
 
 
 def run(*command: str | Path, input: str | None = None, check: bool = True, timeout: float = 400) -> Result:
