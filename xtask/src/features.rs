@@ -1,9 +1,11 @@
-//! Checks that Zabra and Corral enable the same features in their common dependencies. Otherwise building one
-//! product after the other compiles those crates, and all that depend on them, a second time.
+//! Checks that Zabra, Corral and xtask enable the same features in their common dependencies. Otherwise building one
+//! after the other compiles those crates, and all that depend on them, a second time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
+// xtask depends on these only to select their features.
+use {bitflags as _, getrandom as _, hashbrown as _, libc as _, once_cell as _, serde_core as _};
 
 use crate::workspace::Workspace;
 
@@ -12,12 +14,15 @@ pub(crate) fn check(workspace: &Workspace) -> Result<()> {
         let options = "--edges normal,build --prefix none --format {p}|{f}";
         workspace.output(&format!("cargo tree --locked --package {package} {options}"))
     };
-    let differences = differences(&tree("zabra")?, &tree("corral")?);
-    ensure!(
-        differences.is_empty(),
-        "only one product enables these features; add them to crates/features/Cargo.toml:\n{}",
-        differences.join("\n")
-    );
+    let zabra = tree("zabra")?;
+    for (other, manifest) in [("corral", "crates/features/Cargo.toml"), ("xtask", "xtask/Cargo.toml")] {
+        let differences = differences(&zabra, &tree(other)?);
+        ensure!(
+            differences.is_empty(),
+            "only one of zabra and {other} enables these features; adjust {manifest}:\n{}",
+            differences.join("\n")
+        );
+    }
     Ok(())
 }
 
