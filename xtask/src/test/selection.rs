@@ -68,7 +68,42 @@ pub(super) fn target_options(workspace: &Workspace, packages: &[&str]) -> Result
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::path::{Path, PathBuf};
+
     use super::*;
+
+    /// Searches `path`, which is a file or a directory, for attributes such as `#[test]` and `#[tokio::test]`.
+    fn files_with_tests(path: &Path) -> Vec<PathBuf> {
+        if path.is_dir() {
+            return fs::read_dir(path)
+                .unwrap()
+                .flat_map(|it| files_with_tests(&it.unwrap().path()))
+                .collect();
+        }
+        let is_test = |line: &str| {
+            let attribute = line.trim_start().strip_prefix("#[").and_then(|it| it.split([']', '(']).next());
+            attribute.is_some_and(|name| name == "test" || name.ends_with("::test"))
+        };
+        let is_rust = path.extension().is_some_and(|extension| extension == "rs");
+        let has_tests = is_rust && fs::read_to_string(path).unwrap().lines().any(is_test);
+        Vec::from_iter(has_tests.then(|| path.to_owned()))
+    }
+
+    #[test]
+    fn crate_without_a_test_binary_has_no_unit_tests() {
+        let workspace = Workspace::open().unwrap();
+        assert!(!files_with_tests(&workspace.root().join("xtask/src/test")).is_empty());
+        let packages = [workspace.product_packages(), workspace.tool_packages()].concat();
+        let all = packages.iter().flat_map(|name| targets(&workspace, name));
+        for target in all.filter(|target| target["test"] == false) {
+            let root = Path::new(target["src_path"].as_str().unwrap());
+            // A binary may share its directory with a library whose tests do run.
+            let sources = if target["kind"][0] == "lib" { root.parent().unwrap() } else { root };
+            let files = files_with_tests(sources);
+            assert!(files.is_empty(), "`test = false` hides the tests in {files:?}; move them to tests/it");
+        }
+    }
 
     #[test]
     fn each_product_package_belongs_to_one_product() {
