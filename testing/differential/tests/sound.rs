@@ -1,5 +1,7 @@
 //! Tests of the harness itself: two identical ZooKeeper servers match, and two differently configured ones do
 //! not.
+//!
+//! Test tags: serial
 
 use std::process::{Command, ExitStatus};
 

@@ -1,5 +1,7 @@
 //! Sends the commands that have an async handler as each kind of caller. The tests of `corral-api` run all other commands,
 //! and check that this file lacks none.
+//!
+//! Test tags: slow
 
 use serde_json::Value;
 

@@ -71,6 +71,7 @@ fn json_of(cloud: &Cloud, line: &str) -> Value {
     serde_json::from_str(&cloud.line_ok(line)).unwrap()
 }
 
+// Test tags: slow
 #[test]
 fn replaced_webhook_keeps_its_secret_unless_it_gets_a_new_one() {
     let data = tempfile::tempdir().unwrap();

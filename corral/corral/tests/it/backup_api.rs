@@ -1,4 +1,6 @@
 //! Tests of the API's commands for backups, on simulated clouds.
+//!
+//! Test tags: slow
 
 use std::path::Path;
 

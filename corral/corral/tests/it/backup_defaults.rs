@@ -1,4 +1,6 @@
 //! The backup schedules for all VMs, on simulated clouds.
+//!
+//! Test tags: slow
 
 use std::fs;
 

@@ -1,4 +1,6 @@
 //! The choice of a backup by the name of a deleted VM.
+//!
+//! Test tags: slow
 
 use serde_json::Value;
 

@@ -1,4 +1,6 @@
 //! The `backup` commands, on simulated clouds. The guides cover their most common uses.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,7 @@
 //! The certificates of load balancers, through the API and the command line. `corral/testing/networks/tls.py` tests them
 //! with HAProxy.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,6 @@
 //! Tests of deleting accounts, projects and domains with `cleanup=true`.
+//!
+//! Test tags: slow
 
 use serde_json::Value;
 use zabra_testkit::eventually;

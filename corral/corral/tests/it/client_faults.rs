@@ -1,4 +1,6 @@
 //! Behaviour of CloudStack that Marvin, Terraform and the Kubernetes providers rely on.
+//!
+//! Test tags: slow
 
 use corral_model::path;
 use serde_json::{Value, json};

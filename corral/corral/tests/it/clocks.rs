@@ -1,4 +1,6 @@
 //! Clouds whose processes see a wrong clock. libfaketime shifts the time of one process, and not that of the machine.
+//!
+//! Test tags: suite=clocks
 
 use std::path::Path;
 use std::process::Command;

@@ -1,5 +1,7 @@
 //! Tests of TLS for the ensemble, and of the switch to encryption. `corral/testing/run networks.encryption` tests
 //! the tunnel.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::io::{Read as _, Write as _};

@@ -2,6 +2,8 @@
 //!
 //! In the first test, it deletes them in a random order, and the controller keeps working. By default, the account creates just enough to exceed the size of a transaction. `ZABRA_TEST_ROUNDS` multiplies the
 //! numbers, and at 25 the account reaches its limits. `ZABRA_TEST_SEED` selects another order.
+//!
+//! Test tags: slow
 
 use serde_json::Value;
 use zabra_testkit::{eventually, rounds};

@@ -1,4 +1,6 @@
 //! The choice of hardware profiles, in a simulated cloud.
+//!
+//! Test tags: slow
 
 use std::fs;
 

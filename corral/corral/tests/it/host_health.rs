@@ -1,4 +1,6 @@
 //! Hosts that are dead, have a full disk or differ in hardware, as users and operators see them.
+//!
+//! Test tags: slow
 
 use std::fs::{self, File};
 use std::io::Write as _;

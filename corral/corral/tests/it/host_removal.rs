@@ -1,4 +1,6 @@
 //! A removed host stays out of its cloud until an administrator admits it.
+//!
+//! Test tags: slow
 
 use std::fs;
 

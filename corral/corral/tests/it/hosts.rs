@@ -1,5 +1,7 @@
 //! Multi-host tests, with one process per host and simulated VMs: host failures, ensemble outages and live
 //! migration.
+//!
+//! Test tags: serial
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -170,6 +172,7 @@ impl JoinedCloud {
     }
 }
 
+// Test tags: slow
 #[test]
 fn vms_in_an_affinity_group_move_together_when_their_host_is_drained_or_lost() {
     let hosts = JoinedCloud::new();
@@ -202,6 +205,7 @@ fn vms_in_an_affinity_group_move_together_when_their_host_is_drained_or_lost() {
     assert!(cloud.run_err(&["host", "drain", name.as_str().unwrap()]).contains(&hosts.id("b")));
 }
 
+// Test tags: slow
 #[test]
 fn dead_host_can_be_removed_and_cli_reports_ensemble_outage() {
     let hosts = JoinedCloud::new();
@@ -233,6 +237,7 @@ fn dead_host_can_be_removed_and_cli_reports_ensemble_outage() {
     assert!(cloud.run_err(&["run", "hello"]).contains("nothing was changed"));
 }
 
+// Test tags: slow
 #[test]
 fn host_stays_connected_when_a_restarted_ensemble_restores_the_session_that_it_gave_up() {
     let hosts = JoinedCloud::new();
@@ -257,6 +262,7 @@ fn host_stays_connected_when_a_restarted_ensemble_restores_the_session_that_it_g
     eventually("web has its first epoch", || guests() == before);
 }
 
+// Test tags: slow
 #[test]
 fn why_command_reports_that_the_vms_host_was_removed() {
     let hosts = JoinedCloud::new();
@@ -274,6 +280,7 @@ fn why_command_reports_that_the_vms_host_was_removed() {
     });
 }
 
+// Test tags: slow
 #[test]
 fn host_updates_its_name_on_startup() {
     let hosts = JoinedCloud::new();
@@ -295,6 +302,7 @@ fn host_updates_its_name_on_startup() {
     eventually("the new name is listed", || listed()["name"] == first["name"]);
 }
 
+// Test tags: slow
 #[test]
 fn damaged_vm_state_does_not_block_other_vms() {
     let hosts = JoinedCloud::new();
@@ -391,6 +399,7 @@ fn down_command_waits_for_a_vm_that_is_already_stopping() {
     assert_eq!(std::fs::read_to_string(hosts.data.path().join("a/pretended.json")).unwrap().trim(), "{}");
 }
 
+// Test tags: slow
 #[test]
 fn host_cannot_join_with_a_copy_of_the_data_directory_of_another_host() {
     let data = tempfile::tempdir().unwrap();

@@ -1,5 +1,7 @@
 //! Tests of the API and the console over HTTPS. The servers use TLS on the loopback interface, so that the
 //! tests open no port to other machines.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::io::{Read as _, Write as _};

@@ -1,4 +1,6 @@
 //! The commands for accounts, users, domains, projects, offerings and SSH keys, and the option `--project`.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::io::Write as _;

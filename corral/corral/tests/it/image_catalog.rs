@@ -1,4 +1,6 @@
 //! Tests of the image catalog, and of the options of `corral run`.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::io::ErrorKind;

@@ -1,4 +1,6 @@
 //! Commands with several steps, whose command line is interrupted.
+//!
+//! Test tags: slow
 
 use std::process::Stdio;
 

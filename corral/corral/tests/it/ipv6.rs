@@ -1,4 +1,6 @@
 //! Dual-stack networks in a simulated cloud, through the API and the command line.
+//!
+//! Test tags: slow
 
 use serde_json::{Value, json};
 use zabra_testkit::eventually;

@@ -204,6 +204,7 @@ fn running_the_ansible_iso_playbook_a_second_time_changes_nothing() {
     }
 }
 
+// Test tags: slow
 #[test]
 fn vm_that_starts_without_its_iso_says_so_until_the_iso_is_attached_again() {
     let data = tempfile::tempdir().unwrap();

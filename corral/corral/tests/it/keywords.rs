@@ -1,4 +1,6 @@
 //! The fields that the `keyword` of a list searches.
+//!
+//! Test tags: slow
 
 use crate::cloud::Cloud;
 use crate::networks::id;

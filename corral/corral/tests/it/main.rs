@@ -240,6 +240,7 @@ fn no_vms_are_placed_on_a_host_in_maintenance_mode() {
     assert!(cloud.run_ok(&["run", "hello"]).ends_with("Running\n"));
 }
 
+// Test tags: slow
 #[test]
 fn renaming_a_failed_vm_does_not_affect_a_new_vm_that_has_taken_its_old_name() {
     let data = tempfile::tempdir().unwrap();
@@ -354,6 +355,7 @@ const KEY: &str =
     "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIGk1n2RgRpNNwwZTnlEVMQy2fNWDSPBQMRoSpJqrTvKY nobody@example.com\n";
 
 /// Repeatedly kills Corral right after it has accepted a job.
+// Test tags: slow
 #[test]
 fn accepted_job_is_completed_after_corral_crashes_and_restarts() {
     let data = tempfile::tempdir().unwrap();

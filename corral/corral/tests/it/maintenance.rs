@@ -1,4 +1,6 @@
 //! Patching hosts with `corral host drain` and `corral host return`.
+//!
+//! Test tags: slow
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;

@@ -1,4 +1,6 @@
 //! The migration of older formats of the cluster state, and the check of the format in a running host.
+//!
+//! Test tags: slow
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -1,4 +1,6 @@
 //! Tests of the Prometheus endpoint, the metrics commands and `corral top`, on two hosts with simulated VMs.
+//!
+//! Test tags: suite=clients
 
 use std::fs;
 use std::io::{Read as _, Write as _};

@@ -1,4 +1,6 @@
 //! Tests of networks and load balancers with unmodified third-party CloudStack clients.
+//!
+//! Test tags: suite=clients
 
 use std::process::Command;
 

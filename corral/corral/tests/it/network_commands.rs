@@ -1,4 +1,6 @@
 //! The `net`, `ip`, `rule`, `lb`, `sg`, `vpc` and `acl` commands. The tutorials cover their most common uses.
+//!
+//! Test tags: slow
 
 use serde_json::{Value, json};
 use zabra_testkit::eventually;

@@ -1,4 +1,6 @@
 //! Tests that Corral does not silently ignore any CloudStack API parameter.
+//!
+//! Test tags: slow
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! Tests of projects: their life cycle, members, quotas and events. `sharing.rs` tests the isolation of their resources.
+//!
+//! Test tags: slow
 
 use serde_json::{Value, json};
 use zabra_testkit::eventually;

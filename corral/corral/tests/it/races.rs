@@ -1,4 +1,6 @@
 //! Conflicting requests that reach two API servers at once.
+//!
+//! Test tags: slow, serial
 
 use zabra_testkit::eventually;
 

@@ -6,6 +6,8 @@
 //! - `COMMAND NAME=VALUE... => CODE TEXT` must be refused with that code and a message that contains the text.
 //! - `  NAME = POINTER` saves the string at a JSON pointer in the last result. Later lines use it as `$NAME`.
 //! - `  POINTER is VALUE` checks the last result. The value of a missing field is `absent`.
+//!
+//! Test tags: slow
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,7 @@
 //! Tests that the current binary can open data directories written by earlier releases. The directories and
 //! expected API responses were recorded with `testing/promises/record-corral-data`.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::path::Path;

@@ -142,6 +142,7 @@ fn address_of(cloud: &Cloud, vm: &str) -> String {
     listed["virtualmachine"][0]["nic"][0]["ipaddress"].as_str().unwrap().into()
 }
 
+// Test tags: slow
 #[test]
 fn restore_leaves_networks_addresses_and_rules_as_the_host_has_them() {
     let home = tempfile::tempdir().unwrap();
@@ -186,6 +187,7 @@ fn restore_leaves_networks_addresses_and_rules_as_the_host_has_them() {
     assert_eq!(show(&cloud), shown);
 }
 
+// Test tags: slow
 #[test]
 fn vms_that_do_not_run_after_a_restore_wait_for_one_command() {
     let home = tempfile::tempdir().unwrap();

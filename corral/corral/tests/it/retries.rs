@@ -1,4 +1,6 @@
 //! Requests that get no response, as `docs/corral/api-clients.md` describes them.
+//!
+//! Test tags: suite=retries
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -154,6 +156,9 @@ async fn record_results(mut cache: StateCache, results: &Mutex<Results>) {
     }
 }
 
+// The test restarts a server 25 times, and a kill that loses a write delays its request by ten seconds. A busy machine
+// makes the restarts slower and such kills more likely. The test itself fails if a request or job takes three minutes.
+// Test tags: timeout=9m
 #[test]
 #[ignore = "takes over a minute"]
 fn hundred_deployments_give_a_hundred_vms_while_controllers_and_api_servers_are_killed() {

@@ -1,4 +1,6 @@
 //! Each revocation ends everything that a user's earlier credentials have obtained.
+//!
+//! Test tags: slow
 
 use std::io::Read as _;
 use std::time::Duration;

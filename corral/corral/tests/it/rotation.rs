@@ -1,4 +1,6 @@
 //! Tests of `corral key rotate`. The scenarios `rotation` of `corral/testing/run` cover voters, tunnels and real disks.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::path::Path;

@@ -161,7 +161,7 @@ fn new_cloud_writes_no_secret_to_its_log_files_and_works_from_a_copy() {
     stored.assert_readable(&Cloud::start_with(&copy, |up| up.args(["--pretend", "--only", "api"])));
 }
 
-/// `cargo xtask long corral/upgrade` selects this module by its name, and provides the previous binary.
+// Test tags: suite=upgrade
 mod upgrade {
     use super::*;
     use crate::upgrade::{TestCloud, Version};

@@ -1,4 +1,6 @@
 //! Tests of quotas, the read-only roles, the event log and the isolation of projects.
+//!
+//! Test tags: slow
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

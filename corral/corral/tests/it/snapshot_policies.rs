@@ -1,4 +1,6 @@
 //! Scheduled snapshots in a simulated cloud. The tests make a policy due by changing its record.
+//!
+//! Test tags: slow, serial
 
 use corral_model::{Resource as _, SnapshotPolicy};
 use serde_json::json;

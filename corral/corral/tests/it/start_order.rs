@@ -1,4 +1,6 @@
 //! `corral order`, `corral start --resume` and the import of an order, in a simulated cloud.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};

@@ -48,6 +48,7 @@ fn missing_qemu_is_refused_and_leaves_the_choice_open() {
     assert!(Cloud::start(data.path()).line_ok("run hello").ends_with("Running\n"));
 }
 
+// Test tags: slow
 #[test]
 fn lost_host_id_is_refused_with_the_command_that_restores_it() {
     let data = stopped_host_with_a_vm();
@@ -64,6 +65,7 @@ fn lost_host_id_is_refused_with_the_command_that_restores_it() {
     assert_resumes(data, &before);
 }
 
+// Test tags: slow
 #[test]
 fn changed_host_id_is_refused_and_a_changed_copy_is_repaired() {
     const OTHER: &str = "01234567-89ab-4def-8123-456789abcdef";
@@ -87,6 +89,7 @@ fn changed_host_id_is_refused_and_a_changed_copy_is_repaired() {
     assert_eq!(fs::read(&copy).unwrap(), id);
 }
 
+// Test tags: slow
 #[test]
 fn damaged_state_files_are_all_named_and_deleting_them_ends_no_vm() {
     let data = stopped_host_with_a_vm();

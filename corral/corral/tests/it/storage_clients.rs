@@ -1,4 +1,6 @@
 //! Tests of volumes, snapshots and pools with unmodified third-party CloudStack clients.
+//!
+//! Test tags: suite=clients
 
 use serde_json::json;
 

@@ -1,4 +1,6 @@
 //! The `volume`, `snapshot` and `pool` commands. The tutorials cover their most common uses.
+//!
+//! Test tags: slow
 
 use std::fs;
 

@@ -1,4 +1,6 @@
 //! Puts the files of a storage host back from a copy, and takes mounts away, under simulated VMs.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::process::Command;

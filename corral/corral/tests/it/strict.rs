@@ -1,4 +1,6 @@
 //! The setting `security.trusted`, the default quotas, and the addresses that downloads and webhooks may reach.
+//!
+//! Test tags: slow
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener};

@@ -60,6 +60,7 @@ fn image_add_detects_format_from_content_not_file_name() {
     }
 }
 
+// Test tags: slow
 #[test]
 fn administrators_image_is_private_until_it_is_published() {
     let data = tempfile::tempdir().unwrap();
@@ -91,6 +92,7 @@ fn administrators_image_is_private_until_it_is_published() {
     assert!(ada.run(&["run", "registered"]).status.success());
 }
 
+// Test tags: slow
 #[test]
 fn public_image_of_an_ordinary_account_cannot_take_the_place_of_another_image() {
     let data = tempfile::tempdir().unwrap();
@@ -127,6 +129,7 @@ fn public_image_of_an_ordinary_account_cannot_take_the_place_of_another_image() 
     assert_eq!(owners(&eve, "executable name=hello"), ["eve", "admin"]);
 }
 
+// Test tags: slow
 #[test]
 fn administrator_publishes_another_accounts_image_and_its_vms_can_be_reinstalled_after_that_ends() {
     let data = tempfile::tempdir().unwrap();

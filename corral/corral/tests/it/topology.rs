@@ -1,4 +1,6 @@
 //! Tests of the zone, pods, clusters and the hosts in them.
+//!
+//! Test tags: slow, suite=clients
 
 use serde_json::{Value, json};
 use zabra_testkit::eventually;

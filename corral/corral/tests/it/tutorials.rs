@@ -47,22 +47,26 @@ fn commands_in_the_quick_start_guide_print_the_documented_output() {
     check(&script, &[vec![first_row], blocks(QUICK_START, "text")].concat());
 }
 
+// Test tags: slow
 #[test]
 fn commands_in_the_networking_docs_print_the_documented_output() {
     check(&blocks(NETWORKING, "sh"), &blocks(NETWORKING, "text"));
 }
 
+// Test tags: slow
 #[test]
 fn commands_in_the_vpc_guide_print_the_documented_output() {
     let guide = include_str!("../../../../docs/corral/vpcs.md");
     check(&blocks(guide, "sh"), &blocks(guide, "text"));
 }
 
+// Test tags: slow
 #[test]
 fn commands_in_the_storage_docs_print_the_documented_output() {
     check(&blocks(STORAGE, "sh"), &blocks(STORAGE, "text"));
 }
 
+// Test tags: slow
 #[test]
 fn commands_in_the_backup_docs_print_the_documented_output() {
     let outside = tempfile::tempdir().unwrap();

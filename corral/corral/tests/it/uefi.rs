@@ -1,4 +1,6 @@
 //! Tests of UEFI variables in a simulated cloud. The tests play the guest, by writing to the file of its variables.
+//!
+//! Test tags: slow
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;

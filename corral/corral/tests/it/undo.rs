@@ -1,4 +1,6 @@
 //! `corral undo` and its API commands, on a simulated cloud.
+//!
+//! Test tags: slow
 
 use serde_json::Value;
 use zabra_testkit::eventually;

@@ -2,6 +2,8 @@
 //!
 //! `CORRAL_OLD_BIN` names the previous binary. `cargo xtask long corral/upgrade` builds it from the Git history and runs
 //! these tests.
+//!
+//! Test tags: slow, serial, suite=upgrade
 
 mod isolation;
 

@@ -1,4 +1,6 @@
 //! Tests of `corral import`, and of devices other than virtio, in a simulated cloud.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::path::Path;

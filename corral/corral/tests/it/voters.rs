@@ -1,4 +1,6 @@
 //! The voters of the embedded ensemble: replacing lost ones, growing a cloud, and recovering from a lost majority.
+//!
+//! Test tags: slow, serial, suite=voters
 
 pub(crate) mod backups;
 mod credentials;

@@ -1,4 +1,6 @@
 //! Tests of VPCs, tiers and ACLs through the API.
+//!
+//! Test tags: slow
 
 use serde_json::{Value, json};
 use zabra_testkit::eventually;

@@ -1,4 +1,6 @@
 //! The JSON API of the web console. `testing/console` tests the pages in a browser.
+//!
+//! Test tags: slow
 
 use serde_json::{Value, json};
 use zabra_testkit::eventually;

@@ -116,6 +116,7 @@ fn vm_can_run_on_two_hosts_if_znode_version_checks_are_disabled() {
 
 /// Checks that the simulation detects bugs: disabling any of the storage pool's fencing rules must let two VM
 /// instances write to the same disk.
+// Test tags: slow
 #[test]
 fn disabling_a_fencing_rule_lets_two_hosts_write_to_one_disk() {
     for (rules, left_out) in [

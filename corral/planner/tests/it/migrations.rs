@@ -25,6 +25,7 @@ fn random_step_with_migrations(cloud: &mut Cloud) {
     cloud.write();
 }
 
+// Test tags: slow
 #[test]
 fn vm_memory_and_disk_stay_consistent_when_migrations_are_interrupted() {
     let (runs, mut migrations) = (zabra_testkit::rounds(30), 0);

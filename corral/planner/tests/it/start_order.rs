@@ -463,6 +463,7 @@ fn cycle_is_found_with_its_vms() {
 }
 
 /// `Cloud::check` asserts after each step that no disk has two writers.
+// Test tags: slow
 #[test]
 fn power_cuts_orders_and_resumes_give_no_disk_two_writers() {
     let with_outages = |cloud: &mut Cloud| match cloud.rng.u8(0..6) {

@@ -200,6 +200,7 @@ fn mistyped(key: &str, kind: u8, at: usize) -> String {
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(2181), ..ProptestConfig::with_cases(32) })]
 
+    // Test tags: slow
     #[test]
     fn mistyped_restriction_is_refused_unless_it_is_harmless_or_ignored(
         (key, restricting, default) in prop::sample::select(&RESTRICTIONS[..]),
@@ -219,6 +220,7 @@ proptest! {
         prop_assert_eq!(refused(&setting(restricting), &format!("other, {listed}")), [""; 0]);
     }
 
+    // Test tags: slow
     #[test]
     fn name_with_any_characters_can_be_listed(extra in "[ ,;$`'\"\\\\*é\u{1}-]{1,3}", at in 0..9_usize) {
         let (start, end) = "sslQuorum".split_at(at);

@@ -201,6 +201,7 @@ fn console_updates_deletes_and_imports_affect_only_the_requested_data() {
     assert_eq!(delete("path=/a&version=2")["nodes"], 1);
 }
 
+// Test tags: slow
 #[test]
 fn traffic_report_still_lists_client_after_it_disconnects() {
     let running = TestServer::start(ConsoleMode::Full);

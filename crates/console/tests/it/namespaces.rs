@@ -228,6 +228,7 @@ fn every_get_route_is_classified_by_what_it_tells_an_outsider() {
     );
 }
 
+// Test tags: slow
 #[test]
 fn outsider_gets_the_same_answers_whatever_is_inside_a_namespace() {
     let running = TestServer::with_namespace(|config| config.admin.set_console_password("word").unwrap());

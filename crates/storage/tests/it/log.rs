@@ -207,6 +207,7 @@ fn multi_transaction_is_logged_in_a_format_readable_by_versions_older_than_3_7()
 
 /// ZooKeeper can log a transaction above `jute.maxbuffer`, and then fails to start. A server that treated
 /// such a transaction as corruption or a disk failure would stop again after every restart.
+// Test tags: slow
 #[test]
 fn oversized_transaction_is_written_and_read_back() {
     let limit = FieldLimit::default().0;

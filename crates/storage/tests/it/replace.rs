@@ -184,6 +184,7 @@ pub(crate) fn crash_everywhere(
     }
 }
 
+// Test tags: slow
 #[test]
 fn crash_during_truncation_leaves_a_prefix_of_the_history() {
     let (disk, payloads) = learner(&[1, 6, 11, 16], &[0, 9, 15]);

@@ -1,4 +1,6 @@
 //! `setACL` under a memory limit.
+//!
+//! Test tags: slow
 
 use zabra_proto::AclEntry;
 use zabra_testkit::{Program, RawClient, RawRequest, ServerProcess, ServerSpec, open_acl};

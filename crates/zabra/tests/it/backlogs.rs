@@ -89,6 +89,7 @@ fn socket_of_a_paused_download_holds_little() {
     assert!(size < QUEUE_MAX, "the socket holds {size} bytes");
 }
 
+// Test tags: slow
 #[test]
 fn paused_clients_are_disconnected_near_the_limit_and_a_slow_reader_is_not() {
     const LIMIT: u64 = 64 << 20;

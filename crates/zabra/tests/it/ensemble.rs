@@ -343,10 +343,11 @@ fn every_command_rejects_invalid_server_address() {
     }
 }
 
+// Test tags: exclusive
 #[test]
 fn ask_command_fails_and_suggests_a_fix_if_the_server_refuses_the_four_letter_word() {
     let temp = TempDir::new().unwrap();
-    // This ignores the ports that other tests have reserved, so .config/nextest.toml runs the test by itself.
+    // This ignores the ports that other tests have reserved, so the test is exclusive.
     let up = Up::start(&temp.path().join("ensemble"), &["--servers", "2", "--port-base", "0"]);
     let state = up.wait_for(|state| state["serves"] == true);
     let server = servers(&state)[0]["clients"].as_str().unwrap();

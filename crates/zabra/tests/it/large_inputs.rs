@@ -9,6 +9,7 @@ use zabra_embedded::blocking::Server;
 
 use crate::private_files::sources;
 
+// Test tags: slow
 #[test]
 fn endless_input_is_refused_under_a_memory_cap() {
     let (server, dir) = (Server::start().unwrap(), TempDir::new().unwrap());

@@ -49,6 +49,7 @@ fn requests(server: &Server) -> usize {
     status.lines().find_map(|line| line.strip_prefix("Received: ")).unwrap().parse().unwrap()
 }
 
+// Test tags: slow
 #[test]
 fn commands_need_few_requests_for_any_shape() {
     let wide = children(6000, 1).collect();
@@ -101,6 +102,7 @@ fn peak_memory(line: &str) -> usize {
     peak.trim().trim_end_matches(" kB").parse::<usize>().unwrap() << 10
 }
 
+// Test tags: slow
 #[test]
 #[cfg(target_os = "linux")]
 fn commands_hold_a_subtree_compactly() {

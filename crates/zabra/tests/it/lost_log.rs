@@ -142,6 +142,7 @@ fn older_snapshot_does_not_stand_in_for_the_log_and_the_newest_snapshot() {
     assert!(has(&server, "/first") && has(&server, "/later"));
 }
 
+// Test tags: slow
 #[test]
 fn server_starts_after_a_restore_into_an_emptied_directory() {
     let mut server = server();
@@ -158,6 +159,7 @@ fn server_starts_after_a_restore_into_an_emptied_directory() {
     }
 }
 
+// Test tags: slow
 #[test]
 fn server_starts_after_a_reset_that_leaves_the_history_file() {
     let mut server = server();
@@ -185,6 +187,7 @@ fn offline_backup_fails_without_the_log() {
     assert!(!output.status.success() && text.contains("which has no log"), "{text}");
 }
 
+// Test tags: slow
 #[test]
 fn server_starts_after_a_repair_has_cut_off_its_writes() {
     let mut server = server();

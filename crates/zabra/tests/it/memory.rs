@@ -1,4 +1,6 @@
 //! Servers with a memory limit.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::io::{Read, Write};

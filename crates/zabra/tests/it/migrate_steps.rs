@@ -69,6 +69,7 @@ fn start(script: &Path, option: &str) -> Output {
     Command::new("sh").arg(script).arg(option).output().unwrap()
 }
 
+// Test tags: serial
 #[test]
 fn replacement_guards_the_quorum_and_can_be_repeated() {
     let mut ensemble = EnsembleSpec::new(zabra_spec(), 3).start().unwrap();
@@ -315,6 +316,7 @@ fn check_explains_what_the_caller_or_the_servers_user_may_not_do() {
     );
 }
 
+// Test tags: serial
 #[test]
 #[ignore = "needs root and iproute2"]
 fn step_of_a_member_that_is_down_is_refused_on_another_host() {

@@ -70,6 +70,7 @@ fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     files.map(|file| (file.clone(), fs::read(file).unwrap())).collect()
 }
 
+// Test tags: slow
 #[test]
 fn check_finds_data_that_fails_its_digests_and_changes_no_file() {
     let (server, mut other) = (zabra_spec().start().unwrap(), zabra_spec().start().unwrap());
@@ -93,6 +94,7 @@ fn check_finds_data_that_fails_its_digests_and_changes_no_file() {
     assert!(printed(&start).contains("does not match the digests"), "{start:?}");
 }
 
+// Test tags: slow
 #[test]
 fn check_finds_an_archive_key_or_a_port_that_would_stop_the_start() {
     let host = Host::with_znode();

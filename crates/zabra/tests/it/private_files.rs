@@ -61,6 +61,7 @@ fn assert_private(server: &ServerProcess, dirs: &[&str], prefixes: &[&str]) {
     assert!(open.is_empty(), "other users have access to {open:#?}");
 }
 
+// Test tags: slow
 #[test]
 fn routines_leave_no_data_open_to_other_users() {
     for (umask, file_mode) in [("022", 0o640), ("000", 0o660)] {

@@ -1,4 +1,6 @@
 //! Quotas: their warnings, their metric, and the shell commands that change them.
+//!
+//! Test tags: slow
 
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;

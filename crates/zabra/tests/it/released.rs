@@ -1,5 +1,7 @@
 //! Checks that the current binary can open data written by earlier releases. The data was recorded with
 //! `testing/promises/record-data`.
+//!
+//! Test tags: slow
 
 use std::collections::BTreeSet;
 use std::fs;

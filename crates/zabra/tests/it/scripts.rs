@@ -183,6 +183,7 @@ fn unreadable_pid_file_is_not_taken_for_stale() {
     }
 }
 
+// Test tags: slow
 #[test]
 fn start_and_stop_commands_ignore_a_stale_pid_file() {
     let install = Install::new("");

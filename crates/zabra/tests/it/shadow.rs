@@ -1,4 +1,6 @@
 //! Tests of `zabra migrate shadow`. Most scenarios run against both Zabra and ZooKeeper ensembles.
+//!
+//! Test tags: slow, serial
 
 use std::fs;
 use std::io::{BufRead, BufReader, Lines, Read, Write};

@@ -99,6 +99,7 @@ fn server_errors_have_a_hint_in_the_native_shell_but_not_in_zkcli() {
     }
 }
 
+// Test tags: slow
 #[test]
 fn watch_event_is_handled_before_the_next_command() {
     const ROUNDS: usize = 1000;

@@ -1,4 +1,6 @@
 //! Shell commands that zkCli does not have, tested against Zabra and ZooKeeper.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};

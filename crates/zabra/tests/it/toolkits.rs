@@ -1,4 +1,6 @@
 //! Compares `zabra data` with ZooKeeper's toolkits on the same files.
+//!
+//! Test tags: serial
 
 use std::fs;
 use std::io::Write;

@@ -2,6 +2,8 @@
 //!
 //! The blocks run as printed, except that their ports are replaced by free ones. A test must not write to a server that
 //! a contributor is running on the default ports.
+//!
+//! Test tags: serial
 
 use std::fs::{self, File};
 use std::os::unix::fs::symlink;

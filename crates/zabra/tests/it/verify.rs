@@ -1,4 +1,6 @@
 //! `zabra migrate verify`.
+//!
+//! Test tags: slow, serial
 
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};

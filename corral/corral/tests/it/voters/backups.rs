@@ -1,4 +1,6 @@
 //! `corral voters restore --from`. The tutorial tests of `zabra` restore a backup file; these restore copies of `records`.
+//!
+//! Test tags: suite=emergencies
 
 use std::fs;
 use std::path::{Path, PathBuf};

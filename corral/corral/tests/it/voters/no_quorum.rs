@@ -1,4 +1,6 @@
 //! Commands on a host that has no quorum.
+//!
+//! Test tags: suite=emergencies
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};

@@ -24,6 +24,7 @@ fn newest_first(cloud: &Cloud, vm: VmId) -> Vec<BackupId> {
     backups::catalog(cloud.world())[&vm].iter().map(|entry| entry.id).collect()
 }
 
+// Test tags: slow
 #[test]
 fn schedule_replaces_its_misdated_backups_without_an_alert() {
     for jump_ms in [YEAR_MS, 5 * HOUR_MS, -YEAR_MS] {

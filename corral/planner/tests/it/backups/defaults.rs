@@ -1,4 +1,6 @@
 //! Default schedules, which back up all VMs of the cloud or of an owner.
+//!
+//! Test tags: slow
 
 use std::collections::BTreeSet;
 

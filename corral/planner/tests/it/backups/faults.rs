@@ -1,5 +1,7 @@
 //! Two clouds share a repository under random commands and faults. The repository asserts that retention removes only
 //! its own cloud's scheduled backups, and never the last one.
+//!
+//! Test tags: slow
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -22,6 +22,7 @@ pub(super) fn second_cloud(first: &Cloud, spec: Value) -> Cloud {
 }
 
 /// With `ZABRA_TEST_ROUNDS=5` or more, the repository has over 10,000 backups.
+// Test tags: suite=sweeps
 #[test]
 fn empty_cloud_lists_and_forgets_several_pages_of_backups() {
     let count = ((RepositoryTask::LIST_MAX + 20) * zabra_testkit::rounds(1).min(5)) as u64;
@@ -180,6 +181,7 @@ fn sync_names_the_hosts_whose_mount_hangs_and_continues() {
     assert!(cloud.status().unseen_by.is_empty());
 }
 
+// Test tags: slow
 #[test]
 fn survey_of_hosts_with_large_plans_takes_several_transactions() {
     let mut cloud = Cloud::new(1);

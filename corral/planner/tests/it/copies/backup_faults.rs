@@ -1,4 +1,6 @@
 //! Backups and restores with a fault at each of their steps, and random mixtures of them.
+//!
+//! Test tags: slow
 #![expect(clippy::print_stdout, reason = "the output of a failed test names the failed case")]
 
 use corral_model::{
@@ -129,16 +131,19 @@ fn sweep(locations: &[VolumeLocation]) {
     }
 }
 
+// Test tags: suite=sweeps
 #[test]
 fn backups_of_local_disks_survive_a_fault_at_any_step() {
     sweep(&[KINDS[0], KINDS[0]]);
 }
 
+// Test tags: suite=sweeps
 #[test]
 fn backups_on_a_storage_host_survive_a_fault_at_any_step() {
     sweep(&[KINDS[1], KINDS[1]]);
 }
 
+// Test tags: suite=sweeps
 #[test]
 fn backups_on_mixed_storage_survive_a_fault_at_any_step() {
     sweep(&[KINDS[2], KINDS[1], KINDS[2]]);

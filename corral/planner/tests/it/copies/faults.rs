@@ -1,4 +1,6 @@
 //! Every job with a fault at each of its steps, and random mixtures of jobs and faults.
+//!
+//! Test tags: slow
 #![expect(clippy::print_stdout, reason = "the output of a failed test names the failed case")]
 
 use corral_model::{
@@ -186,16 +188,19 @@ fn move_of_all_local_volumes_survives_a_fault_at_any_step() {
     }
 }
 
+// Test tags: suite=sweeps
 #[test]
 fn jobs_on_local_disks_survive_a_fault_at_any_step() {
     sweep_all(KINDS[0]);
 }
 
+// Test tags: suite=sweeps
 #[test]
 fn jobs_on_a_storage_host_survive_a_fault_at_any_step() {
     sweep_all(KINDS[1]);
 }
 
+// Test tags: suite=sweeps
 #[test]
 fn jobs_on_ceph_survive_a_fault_at_any_step() {
     sweep_all(KINDS[2]);

@@ -293,6 +293,7 @@ fn sweep(prepared: &Stage, action: Action) {
 }
 
 /// The actions take turns among the kinds of storage. `ZABRA_TEST_ROUNDS=3` runs each on every kind.
+// Test tags: slow
 #[test]
 fn action_leaves_the_old_or_the_new_state_after_a_fault_at_any_step() {
     let stages = KINDS.map(Stage::new);

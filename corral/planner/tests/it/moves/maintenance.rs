@@ -52,6 +52,7 @@ fn drain_moves_local_disks_and_the_return_brings_them_back() {
     assert!(cloud.allocation().has_migrated() && cloud.allocation().displacement.is_none());
 }
 
+// Test tags: slow
 #[test]
 fn drain_loses_no_write_under_each_fault_at_each_step() {
     let mut cloud = Cloud::new();

@@ -169,6 +169,7 @@ fn volumes_move_between_all_kinds_of_storage_without_a_restart() {
     assert_eq!(cloud.host().guest.as_ref().unwrap().epoch, epoch);
 }
 
+// Test tags: slow
 #[test]
 fn move_to_a_storage_host_survives_each_fault_at_each_step() {
     let mut cloud = Cloud::new();
@@ -176,6 +177,7 @@ fn move_to_a_storage_host_survives_each_fault_at_each_step() {
     assert_eq!(break_at_each_step(cloud, job, &FAULTS), None);
 }
 
+// Test tags: slow
 #[test]
 fn move_from_a_storage_host_to_ceph_survives_each_fault_at_each_step() {
     let mut cloud = Cloud::with_volumes_in(EXPORTED);
@@ -183,6 +185,7 @@ fn move_from_a_storage_host_to_ceph_survives_each_fault_at_each_step() {
     assert_eq!(break_at_each_step(cloud, job, &FAULTS), None);
 }
 
+// Test tags: slow
 #[test]
 fn move_from_ceph_to_local_storage_survives_each_fault_at_each_step() {
     let mut cloud = Cloud::with_volumes_in(ON_CEPH);
@@ -190,6 +193,7 @@ fn move_from_ceph_to_local_storage_survives_each_fault_at_each_step() {
     assert_eq!(break_at_each_step(cloud, job, &FAULTS), None);
 }
 
+// Test tags: slow
 #[test]
 fn migration_with_local_disks_survives_each_fault_at_each_step() {
     let mut cloud = Cloud::new();

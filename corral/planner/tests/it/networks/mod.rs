@@ -140,6 +140,7 @@ impl Cloud {
     }
 }
 
+// Test tags: slow
 #[test]
 fn network_invariants_hold_under_all_faults() {
     for seed in 0..zabra_testkit::rounds(16) as u64 {
@@ -153,6 +154,7 @@ fn network_invariants_hold_under_all_faults() {
     }
 }
 
+// Test tags: slow
 #[test]
 fn existing_cloud_switches_to_overlay_networks_under_all_faults() {
     for seed in 0..zabra_testkit::rounds(10) as u64 {
@@ -165,6 +167,7 @@ fn existing_cloud_switches_to_overlay_networks_under_all_faults() {
     }
 }
 
+// Test tags: slow
 #[test]
 fn public_address_is_not_freed_while_a_lagging_gateway_may_still_hold_it() {
     for seed in 0..zabra_testkit::rounds(20) as u64 {
@@ -174,6 +177,7 @@ fn public_address_is_not_freed_while_a_lagging_gateway_may_still_hold_it() {
     }
 }
 
+// Test tags: slow
 #[test]
 fn planned_stops_and_migrations_break_no_load_balancer_connections() {
     for seed in 0..zabra_testkit::rounds(10) as u64 {

@@ -232,6 +232,7 @@ fn address_of_an_unknown_vm_is_reserved_in_a_network_that_does_not_span_hosts() 
     assert_eq!(cloud.world().nics().filter(|nic| !leases.contains(&nic.lease)).count(), 2);
 }
 
+// Test tags: slow
 #[test]
 fn unknown_network_keeps_its_gateway_addresses_and_rules() {
     for (is_vpc, absent) in
@@ -417,6 +418,7 @@ fn restore_after_random_changes(seed: u64) {
     assert!(public(&cloud).is_superset(&before), "{before:?} became {:?}", public(&cloud));
 }
 
+// Test tags: slow
 #[test]
 fn no_guest_loses_a_nic_or_an_address_after_random_changes() {
     let fails = |&seed: &u64| std::panic::catch_unwind(|| restore_after_random_changes(seed)).is_err();

@@ -104,6 +104,7 @@ fn random_step_with_tiers(cloud: &mut Cloud) {
     }
 }
 
+// Test tags: slow
 #[test]
 fn vpc_invariants_hold_under_all_faults() {
     for seed in 0..zabra_testkit::rounds(12) as u64 {

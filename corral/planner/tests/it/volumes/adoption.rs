@@ -182,6 +182,7 @@ fn job_that_had_not_begun_in_the_backup_leaves_a_running_vm_alone() {
     }
 }
 
+// Test tags: slow
 #[test]
 fn reinstallation_from_the_backup_spares_the_later_instance_on_an_absent_host() {
     for (kind, rounds) in pooled_kinds().into_iter().flat_map(|it| (0..6).map(move |n| (it.clone(), n))) {
@@ -211,6 +212,7 @@ fn user_can_stop_a_vm_whose_host_is_absent_after_a_restore() {
     assert_eq!(VmState::of(cloud.world(), vm), VmState::Stopped, "{}", cloud.describe(vm));
 }
 
+// Test tags: slow
 #[test]
 fn attachment_from_the_backup_does_not_take_a_volume_from_a_vm_on_an_absent_host() {
     for (kind, rounds) in pooled_kinds().into_iter().flat_map(|it| (0..6).map(move |n| (it.clone(), n))) {
@@ -319,6 +321,7 @@ fn fenced_instance_is_powered_off_although_the_backup_names_it() {
     }
 }
 
+// Test tags: slow
 #[test]
 fn no_guest_notices_a_restore_after_random_jobs_and_faults() {
     // With seed 41, a `Close` task from the backup fails after its disk's VM was adopted.

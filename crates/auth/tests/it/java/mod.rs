@@ -1,6 +1,8 @@
 //! Differential tests: generated inputs go to Zabra's parsers and to Java's, and the results must agree.
 //!
 //! `ZABRA_TEST_SEED=N` selects other inputs.
+//!
+//! Test tags: serial
 
 mod auth_to_local;
 mod jaas;

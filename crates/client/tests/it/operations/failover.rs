@@ -1,5 +1,7 @@
 //! Checks that idempotent and protected writes are neither lost nor duplicated while the ensemble's leaders
 //! are killed.
+//!
+//! Test tags: serial
 
 use std::time::Duration;
 use tokio::task::JoinSet;

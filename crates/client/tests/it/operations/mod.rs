@@ -73,6 +73,7 @@ bodies! {
     multi::subtrees_are_deleted,
     multi::requests_are_executed_in_the_order_they_are_sent,
     multi::chroots_nest,
+    // Test tags: slow
     walks::walk_agrees_with_single_reads,
     walks::walk_leaves_out_what_is_below_an_unreadable_node,
     watching::a_watch_fires_once,

@@ -1,4 +1,6 @@
 //! Tests of `Client::walk`, which must give the same results on every server.
+//!
+//! Test tags: slow
 
 use crate::operations::{connect, test_chroot};
 use zabra_client::{Acl, Client, CreateMode, Perms, Walk};

@@ -1,4 +1,6 @@
 //! Tests with connections that break at arbitrary bytes, using a custom [`Dial`].
+//!
+//! Test tags: serial
 
 use std::io;
 use std::net::SocketAddr;

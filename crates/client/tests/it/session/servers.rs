@@ -1,4 +1,6 @@
 //! Tests of server selection and failover.
+//!
+//! Test tags: serial
 
 use std::time::Duration;
 use tokio::io::AsyncReadExt;

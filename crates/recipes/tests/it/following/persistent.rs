@@ -272,6 +272,7 @@ async fn persistent_node_reports_the_in_doubt_state_if_the_connection_breaks_dur
     eventually_async("in place", async || matches!(node.state(), NodeState::InPlace { .. })).await;
 }
 
+// Test tags: slow
 #[tokio::test]
 async fn lost_reply_neither_duplicates_nor_leaks_a_persistent_node() {
     let server = Server::start().await.unwrap();

@@ -3,6 +3,8 @@
 //!
 //! Requires `testing/interop/install jars kazoo`. The tests are marked `#[ignore]` for that reason.
 //! Contention under faults is tested in `testing/contention`.
+//!
+//! Test tags: serial
 
 mod barriers;
 mod caches;

@@ -1,4 +1,6 @@
 //! Tests of locks under connection loss, server kills and session expiry.
+//!
+//! Test tags: slow, serial
 
 use std::sync::Arc;
 use std::time::Duration;

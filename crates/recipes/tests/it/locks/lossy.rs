@@ -1,4 +1,6 @@
 //! Tests of locks when the server executes a request but its reply is lost.
+//!
+//! Test tags: slow
 
 use zabra_client::Client;
 use zabra_embedded::Server;

@@ -1,4 +1,6 @@
 //! Tests of in-process ensembles, using raw protocol clients.
+//!
+//! Test tags: serial
 
 mod catch_up;
 mod monitor;

@@ -1,4 +1,6 @@
 //! Client-visible behaviour when members stop.
+//!
+//! Test tags: slow
 
 use zabra_proto::ConnectRequest;
 use zabra_testkit::eventually;

@@ -1,4 +1,6 @@
 //! Dynamic reconfiguration under load, using real configuration files.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,4 +1,6 @@
 //! Tests of restoring a running ensemble through its leader.
+//!
+//! Test tags: slow
 
 use std::path::Path;
 use std::sync::Arc;

@@ -81,6 +81,7 @@ fn restore_with(nth: u64, fault: Fault, loss: Loss) -> bool {
     reached
 }
 
+// Test tags: slow
 #[test]
 fn restore_is_atomic_under_disk_faults() {
     for (fault, loss) in [

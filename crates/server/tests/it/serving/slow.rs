@@ -1,5 +1,7 @@
 //! Tests with clients that read slowly or not at all. The server must buffer the replies to such clients
 //! without slowing down other clients.
+//!
+//! Test tags: slow
 
 use std::time::Instant;
 

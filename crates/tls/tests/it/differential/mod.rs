@@ -1,6 +1,9 @@
 //! Generates keys, certificates and stores with openssl, keytool and Bouncy Castle, and compares Zabra's
 //! handshakes with those of ZooKeeper's key and trust managers on Java 25. `docs/reference/tls.md` also lists the known
 //! differences.
+//!
+//! The tests generate hundreds of key stores and have Java read each one, which takes minutes on a busy machine.
+//! Test tags: serial, timeout=10m
 
 mod lab;
 

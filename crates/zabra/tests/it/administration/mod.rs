@@ -1,4 +1,6 @@
 //! The rule for who administers a server, on every route and through the tools.
+//!
+//! Test tags: suite=security
 
 mod routes;
 mod scene;

@@ -35,6 +35,7 @@ fn table_has_every_route_of_the_product() {
 }
 
 /// The part of the table that needs neither a second user nor a second host.
+// Test tags: slow
 #[test]
 fn proxied_callers_and_the_servers_user_have_only_their_rights() {
     check(Scene::new(None));

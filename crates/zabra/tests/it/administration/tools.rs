@@ -1,4 +1,6 @@
 //! The commands of `zabra` that need an administrator or a backup identity.
+//!
+//! Test tags: slow
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};

@@ -292,6 +292,8 @@ fn ensemble_archive_matches_the_model_after_a_leader_kill_during_a_store_outage(
     check_history(&url, &changes);
 }
 
+// The test takes an ensemble through fifteen faults, and then starts a server on each of 100 restores.
+// Test tags: timeout=10m
 #[test]
 #[ignore = "slow, and needs MinIO and ZooKeeper"]
 fn ensemble_archive_matches_the_model_under_all_faults() {

@@ -1,4 +1,6 @@
 //! Tests of continuous archiving by real server processes.
+//!
+//! Test tags: slow
 
 mod bucket;
 mod clocks;

@@ -129,6 +129,7 @@ fn old_acl_is_checked_under_a_full_quota() {
     rig.fail(&restore, "you do not have permission to write /team/c under its restored ACL");
 }
 
+// Test tags: slow
 #[test]
 fn archive_confirms_a_password_once_it_has_the_deletion() {
     let mut rig = Rig::new().with_team();

@@ -1,4 +1,6 @@
 //! A backup is kept after a loss, although clients have written the same znodes again.
+//!
+//! Test tags: slow
 
 use zabra_testkit::{Ensemble, EnsembleSpec};
 

@@ -1,5 +1,7 @@
 //! Tests of the container image's entry point, run as an ordinary process with temporary directories as
 //! volumes.
+//!
+//! Test tags: slow
 
 mod ensemble;
 mod entry_point;

@@ -1,4 +1,7 @@
 //! CVE-2026-115448: writing the snapshot of a very deep tree overflowed the stack.
+//!
+//! The tests write and read trees of more than 100 MB with a debug build. The largest takes three minutes of CPU time.
+//! Test tags: timeout=9m
 
 use std::fs;
 

@@ -1,4 +1,6 @@
 //! `zabra history`, `zabra restore` and `zabra ensemble recover` with an archive.
+//!
+//! Test tags: slow
 
 use std::io::BufRead;
 

@@ -1,4 +1,6 @@
 //! Restarts and elections leave files that survive the cleanup scripts of ZooKeeper's operators.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::path::{Path, PathBuf};

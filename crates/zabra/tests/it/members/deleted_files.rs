@@ -1,4 +1,6 @@
 //! A server writes its files again if another program deletes or replaces them.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};

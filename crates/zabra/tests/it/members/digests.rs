@@ -1,4 +1,6 @@
 //! Data that fails its digests is not served or backed up while better data exists.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::process::Output;

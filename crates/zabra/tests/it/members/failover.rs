@@ -161,6 +161,7 @@ fn follower_without_contact_holds_its_replies() {
     assert_ne!(client.receive(TEST_TIMEOUT).unwrap(), Received::TimedOut);
 }
 
+// Test tags: slow
 #[test]
 fn member_without_a_quorum_keeps_the_clients_whose_leases_last() {
     let mut ensemble = started("1s");
@@ -229,6 +230,7 @@ fn one_voter_without_heartbeats_gives_the_ensemble_the_old_behaviour() {
     assert_eq!(create(&mut connect(&ensemble, one), "/after"), 0);
 }
 
+// Test tags: slow
 #[test]
 fn member_with_a_full_disk_sends_its_clients_away_unless_the_others_are_full_too() {
     let mut ensemble = started("3s");

@@ -1,4 +1,6 @@
 //! Tests of adding servers using only the documented steps, without JVM flags or `myid` files.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -1,4 +1,6 @@
 //! Replaced disks, returning old members, and `zabra ensemble histories`.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::io::{Read as _, Write as _};

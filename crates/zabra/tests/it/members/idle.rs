@@ -1,4 +1,6 @@
 //! Members without clients.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::time::{Duration, Instant};

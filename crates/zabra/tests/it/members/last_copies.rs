@@ -1,4 +1,6 @@
 //! The last copy of acknowledged writes stays, while old copies and the leftovers of elections need no operator.
+//!
+//! Test tags: slow
 
 use std::fs::{self, File};
 use std::time::{Duration, SystemTime};

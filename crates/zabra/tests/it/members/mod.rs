@@ -1,5 +1,7 @@
 //! Tests of `zabra ensemble add`, `remove`, `replace`, `recover` and `zabra server --join` against real Zabra
 //! and ZooKeeper servers, and of less common ensemble layouts.
+//!
+//! Test tags: serial
 
 mod addresses;
 mod archived;
@@ -331,6 +333,7 @@ fn grow_and_shrink(root: &TempDir, mut one: Server) {
     assert!(stray.log().contains("move it away"), "{}", stray.log());
 }
 
+// Test tags: slow
 #[test]
 fn servers_can_be_added_replaced_and_removed() {
     let root = TempDir::new().unwrap();

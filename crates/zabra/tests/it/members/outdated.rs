@@ -1,4 +1,6 @@
 //! Tests a leader with a scripted follower that speaks like a release before 0.1.5.
+//!
+//! Test tags: slow
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

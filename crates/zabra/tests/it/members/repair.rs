@@ -1,5 +1,7 @@
 //! Server processes that repair their data. The tests damage a znode in their own child process through `/proc`,
 //! so the server needs no code for that.
+//!
+//! Test tags: slow
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;

@@ -1,4 +1,6 @@
 //! Tests that every member of an ensemble holds the data after `zabra restore`.
+//!
+//! Test tags: slow
 
 use zabra_client::Stat;
 use zabra_client::blocking::Client;

@@ -1,4 +1,6 @@
 //! Operators' routines with data directories, which must end as they do with ZooKeeper, and report what they have lost.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,6 @@
 //! A backup that is restored under the name `snapshot.0`.
+//!
+//! Test tags: slow
 
 use std::fs;
 

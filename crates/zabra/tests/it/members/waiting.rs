@@ -1,4 +1,6 @@
 //! Elections that wait after voters were removed in `zoo.cfg` or have lost their logs, and routines that must not wait.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::path::PathBuf;

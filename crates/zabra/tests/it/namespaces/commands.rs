@@ -1,4 +1,6 @@
 //! `zabra namespace`.
+//!
+//! Test tags: slow
 
 use std::thread;
 

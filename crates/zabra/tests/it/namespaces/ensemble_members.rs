@@ -1,4 +1,6 @@
 //! Namespaces in ensembles with members that cannot enforce them, and in restores.
+//!
+//! Test tags: slow
 
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -1,4 +1,6 @@
 //! Restores of znodes that were in a namespace.
+//!
+//! Test tags: slow
 
 use tempfile::TempDir;
 use zabra_testkit::RawRequest;

@@ -1,4 +1,6 @@
 //! The size of a namespace: across restarts, under a memory limit, and in restores and imports.
+//!
+//! Test tags: slow
 
 use std::fs;
 

@@ -24,6 +24,7 @@ fn standalone_server_admits_only_members_and_readers() {
     check_all(server.addr(), server.addr());
 }
 
+// Test tags: slow
 #[test]
 fn followers_of_an_ensemble_admit_only_members_and_readers() {
     let (ensemble, [_, one, other]) = ensemble(spec());

@@ -1,4 +1,6 @@
 //! SASL authentication of clients and between servers, including interoperability with ZooKeeper.
+//!
+//! Test tags: serial, suite=security
 
 mod clients;
 mod kdc;

@@ -222,6 +222,7 @@ fn command_names_the_release_that_a_sasl_login_needs() {
     old_server.join().unwrap();
 }
 
+// Test tags: slow
 #[test]
 fn ensemble_obeys_the_sasl_super_user_with_and_without_a_quorum() {
     let users = Users::new();

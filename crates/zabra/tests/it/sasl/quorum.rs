@@ -42,6 +42,8 @@ fn connect_to(servers: &str) -> Client {
 
 /// Enables quorum SASL and TLS with the rolling restarts from ZooKeeper's manual, while a client keeps
 /// writing. Server 1 runs ZooKeeper.
+// The test takes too long for the gate's `security` step.
+// Test tags: suite=external
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn rolling_restart_enables_sasl_and_tls_without_data_loss() {

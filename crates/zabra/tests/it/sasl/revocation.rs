@@ -16,6 +16,7 @@ fn is_closed(zk: &mut RawClient) -> bool {
     matches!(zk.receive(Duration::from_secs(20)), Ok(Received::Closed))
 }
 
+// Test tags: slow
 #[test]
 fn changed_jaas_file_closes_the_connections_of_removed_users_and_passwords() {
     let users = Users::new();

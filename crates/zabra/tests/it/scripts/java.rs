@@ -2,6 +2,8 @@
 //! started by ZooKeeper's scripts.
 //!
 //! `ZABRA_TEST_SEED=N` selects other inputs.
+//!
+//! Test tags: serial
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -80,6 +80,8 @@ fn zabra_rejects_same_certificates_as_zookeeper_and_logs_why() {
     }
 }
 
+// The test takes too long for the gate's `security` step.
+// Test tags: suite=external
 #[test]
 #[ignore = "needs openssl"]
 fn configured_ocsp_responder_is_used_and_later_revocations_are_detected() {

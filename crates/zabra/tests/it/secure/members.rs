@@ -58,6 +58,8 @@ fn address() -> String {
     format!("127.0.0.1:{}:{}", free_port().unwrap(), free_port().unwrap())
 }
 
+// The test takes too long for the gate's `security` step.
+// Test tags: suite=external
 #[test]
 #[ignore = "needs openssl"]
 fn membership_changes_never_open_a_plaintext_port() {

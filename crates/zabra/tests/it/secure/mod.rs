@@ -1,4 +1,6 @@
 //! Tests of the client, the shell and the tools over TLS, using the same TLS settings as Java clients.
+//!
+//! Test tags: serial, suite=security
 
 mod certificates;
 mod check;
@@ -66,6 +68,8 @@ pub(crate) fn with_tls_port(spec: ServerSpec, port: u16) -> ServerSpec {
         .with("ssl.trustStore.location", fixture("certificates/ca.pem").to_str().unwrap())
 }
 
+// The test takes too long for the gate's `security` step.
+// Test tags: suite=external
 #[test]
 #[ignore = "needs ZooKeeper"]
 fn tls_clients_work_with_zookeeper() {

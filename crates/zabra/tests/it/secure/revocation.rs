@@ -1,4 +1,6 @@
 //! Open TLS connections whose certificate loses its rights.
+//!
+//! Test tags: slow
 
 use std::fs;
 use std::time::Duration;

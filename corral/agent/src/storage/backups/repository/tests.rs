@@ -1,4 +1,6 @@
 //! Tests of the tasks on real and simulated repositories.
+//!
+//! Test tags: suite=restic
 
 mod damage;
 mod faults;

@@ -1,4 +1,6 @@
 //! Members in real memory cgroups, with znodes and watches at their full shares. Each test prints the peaks.
+//!
+//! Test tags: suite=memory-limit
 
 mod container;
 mod loads;

@@ -28,6 +28,7 @@ fn time_of_a_stored_backup_survives_a_restart() {
     assert!(server.metric("zabra_backup_age_seconds").unwrap() > age);
 }
 
+// Test tags: slow
 #[test]
 fn only_complete_downloads_count_as_backups() {
     let server = Server::start("", SUPER_USER);

@@ -1,4 +1,6 @@
 //! Namespaces in `zabra history` and `zabra status`.
+//!
+//! Test tags: slow
 
 use super::{SUPER_USER, Server};
 

@@ -1,4 +1,6 @@
 //! The reports about a znode that runs out of sequence numbers.
+//!
+//! Test tags: slow
 
 use super::{SUPER_USER, Server};
 

@@ -1,4 +1,6 @@
 //! Tests with a private libvirt. The VMs have no operating system, so QEMU's monitor writes to their disks.
+//!
+//! Test tags: suite=libvirt
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;

@@ -24,6 +24,8 @@ async fn s3_needs_keys_and_other_backends_are_refused() {
     refusal(cloud.open(true).await, "must be an absolute path");
 }
 
+// The test also damages and repairs a repository in MinIO, which takes more than 100 seconds on a busy machine.
+// Test tags: timeout=10m
 #[tokio::test]
 #[ignore = "needs minio, openssl, restic and qemu-img"]
 async fn s3_repository_works_with_the_right_ca_and_keys() {
