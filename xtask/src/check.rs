@@ -5,6 +5,7 @@ use clap::ValueEnum;
 
 use crate::background::Background;
 use crate::steps::{Steps, name_of};
+use crate::tags::{Suite, nextest};
 use crate::test::BINARIES;
 use crate::workspace::{Workspace, run as run_command};
 use crate::{book, features, layers, links, product, quick_start};
@@ -75,11 +76,6 @@ const SIM: [&str; 2] = [
     "cargo run --locked --profile sim -p zabra-sim -- --seeds 0..300 --corrupt",
     "cargo run --locked --profile sim -p zabra-sim -- --seeds 0..8 --versus-off",
 ];
-/// These take most of the `security` step's time, so only `cargo xtask long external` runs them.
-const SLOW_SECURITY_TESTS: &str = concat!(
-    "(test(rolling_restart_enables_sasl_and_tls)|test(tls_clients_work_with_zookeeper)",
-    "|test(configured_ocsp_responder)|test(membership_changes_never_open))"
-);
 
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
     // Fix the property test seed, so that a failure is caused by the commit rather than by new random cases.
@@ -131,10 +127,12 @@ impl Step {
             Self::Build => product::debug(workspace).map(drop),
             // Check first that nextest is installed. Without it, `cargo xtask test` would silently run with
             // no timeouts and no serial test group.
-            Self::Test => product::debug(workspace)?.run_all(&["cargo-nextest --version", "cargo xtask test --all --rust-only"]),
+            Self::Test => product::debug(workspace)?
+                .run_all(&["cargo-nextest --version", "cargo xtask test --all --rust-only"]),
             Self::References => book::build(workspace, &book::Args::default()),
             Self::Security => product::debug(workspace)?.run(&format!(
-                "cargo nextest run --locked --tests --run-ignored=only -E !{SLOW_SECURITY_TESTS} secure:: sasl:: administration::"
+                "cargo nextest run --locked --tests --run-ignored=only {}",
+                nextest::suite_option(Suite::Security)
             )),
             Self::Compatibility => harness(workspace, "zabra-promises --except rust"),
             Self::Sim => workspace.run_all(&SIM),

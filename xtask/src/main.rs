@@ -16,6 +16,7 @@ mod quick_start;
 mod release;
 mod rust_only;
 mod steps;
+mod tags;
 mod test;
 mod versions;
 mod workspace;

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
+use crate::tags::{Tags, nextest};
 use crate::workspace::Workspace;
 use process::Supervisor;
 use record::Record;
@@ -81,6 +82,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
     if args.status {
         return report::status(&mut io::stdout(), &selection, &args.required(), &record.read()?, release);
     }
+    nextest::update_config(workspace, &Tags::read(workspace)?)?;
     let supervisor = &Supervisor::new(process::GRACE, Arc::default());
     supervisor.handle_signals()?;
     let (budget, force) = (args.budget, args.repeats_passed_pieces());

@@ -17,7 +17,7 @@ pub(super) struct Binary {
     pub(super) package: PathBuf,
     /// The tests that are not ignored.
     pub(super) tests: Vec<String>,
-    pub(super) ignored: usize,
+    pub(super) ignored: Vec<String>,
 }
 
 /// Builds the tests that Cargo's `options` select.
@@ -52,7 +52,12 @@ impl Binary {
             "{root} has no tests, but is compiled a second time for them; set `test = false` in its Cargo.toml"
         );
         tests.retain(|name| !ignored.contains(name));
-        Ok(Self { root, tests, ignored: ignored.len(), ..Self::default() })
+        Ok(Self { root, tests, ignored: ignored.to_vec(), ..Self::default() })
+    }
+
+    /// Returns the names of all tests, including the ignored ones.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.tests.iter().chain(&self.ignored).map(String::as_str)
     }
 }
 
@@ -78,7 +83,7 @@ mod tests {
     #[test]
     fn binary_with_only_ignored_tests_is_accepted() {
         let binary = Binary::new("a/src/lib.rs".into(), vec!["java".into()], &["java".into()]).unwrap();
-        assert_eq!((binary.tests.len(), binary.ignored), (0, 1));
+        assert_eq!((binary.tests.len(), binary.ignored.len()), (0, 1));
     }
 
     #[test]

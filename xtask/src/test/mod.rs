@@ -3,7 +3,6 @@
 mod inventory;
 mod libtest;
 mod selection;
-mod slow;
 mod summary;
 
 use std::num::NonZero;
@@ -13,8 +12,10 @@ use std::{env, thread};
 use anyhow::{Context, Result, ensure};
 
 use self::inventory::Binary;
+use self::libtest::Plan;
 pub(crate) use self::selection::BINARIES;
 use self::selection::Product;
+use crate::tags::{Tag, Tags, nextest};
 use crate::workspace::{self, Workspace};
 use crate::{product, rust_only};
 
@@ -55,18 +56,24 @@ impl Args {
         self.package.is_some() || !self.filters.is_empty()
     }
 
-    /// Returns the slow tests that this run leaves out.
-    fn skipped<'a>(&self, binaries: &'a [Binary]) -> Result<Vec<&'a str>> {
-        if self.is_named() {
-            return Ok(Vec::new());
-        }
-        // The gate runs with `--all`, and must notice an outdated list, which would fail the README's command.
-        let slow = slow::tests(binaries)?;
-        Ok(if self.all || self.include_ignored { Vec::new() } else { slow })
+    fn skips_slow_tests(&self) -> bool {
+        !(self.is_named() || self.all || self.include_ignored)
+    }
+
+    /// Returns the tests of `binary` that this run selects.
+    fn selected<'a>(&self, binary: &'a Binary, tags: &Tags) -> Vec<&'a str> {
+        let ignored = binary.ignored.iter().filter(|_| self.include_ignored);
+        let names = binary.tests.iter().chain(ignored).map(String::as_str);
+        names
+            .filter(|name| self.filters.is_empty() || self.filters.iter().any(|filter| name.contains(filter)))
+            .filter(|name| !(self.skips_slow_tests() && tags.has(Tag::Slow, &binary.root, name)))
+            .collect()
     }
 }
 
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
+    let tags = Tags::read(workspace)?;
+    nextest::update_config(workspace, &tags)?;
     let products = workspace.product_packages();
     let selected = match (&args.package, args.product) {
         (Some(name), _) => vec![name.as_str()],
@@ -92,26 +99,35 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
     let workspace = if needs_binaries { product::debug(workspace)? } else { workspace.clone() };
     let workspace = if args.rust_only { rust_only::restrict(&workspace)? } else { workspace };
     let binaries = inventory::build(&workspace, &tests)?;
-    let slow = args.skipped(&binaries)?;
+    // Some tagged tests exist only on Linux.
+    if cfg!(target_os = "linux") {
+        let names = binaries.iter().flat_map(|binary| binary.names().map(|name| (&*binary.root, name)));
+        tags.check(&Vec::from_iter(names))?;
+    }
     let result = if workspace.find_program("cargo-nextest").is_some() {
         doctests.iter().try_for_each(|line| workspace.run(line))?;
-        run_nextest(&workspace, &tests, &slow, args)
+        run_nextest(&workspace, &tests, &tags, args)
     } else {
-        run_libtest(&workspace, &binaries, doctests.as_deref(), &slow, args)
+        run_libtest(&workspace, &binaries, doctests.as_deref(), &tags, args)
     };
     if !is_named && !args.include_ignored {
-        eprint!("{}", summary::left_out(slow.len(), binaries.iter().map(|binary| binary.ignored).sum()));
+        let slow = binaries.iter().map(|binary| binary.tests.len() - args.selected(binary, &tags).len());
+        let ignored = binaries.iter().map(|binary| binary.ignored.len());
+        eprint!("{}", summary::left_out(slow.sum(), ignored.sum()));
     }
     result
 }
 
-fn run_nextest(workspace: &Workspace, tests: &str, slow: &[&str], args: &Args) -> Result<()> {
+fn run_nextest(workspace: &Workspace, tests: &str, tags: &Tags, args: &Args) -> Result<()> {
     let mut command = workspace.command(&format!("cargo nextest run {tests}"));
     command.args(args.include_ignored.then_some("--run-ignored=all"));
     command.args(args.no_capture.then_some("--nocapture")).args(&args.filters);
     set_threads(&mut command, "NEXTEST_TEST_THREADS");
     eprintln!("$ {}", workspace::line(&command));
-    let status = command.args(nextest_exclusion(slow)).status().context("cannot start cargo")?;
+    if args.skips_slow_tests() {
+        command.arg(format!("--filterset=not ({})", nextest::filter(tags, Tag::Slow)));
+    }
+    let status = command.status().context("cannot start cargo")?;
     ensure!(status.code() != Some(NEXTEST_NO_TESTS), NO_MATCH);
     ensure!(status.success(), "the tests failed with {status}");
     Ok(())
@@ -121,38 +137,51 @@ fn run_libtest(
     workspace: &Workspace,
     binaries: &[Binary],
     doctests: Option<&str>,
-    slow: &[&str],
+    tags: &Tags,
     args: &Args,
 ) -> Result<()> {
     eprintln!("cargo-nextest is not installed, so the tests run without timeouts");
-    let mut commands =
-        Vec::from_iter(doctests.map(|line| ("the doctests".to_owned(), workspace.command(line))));
+    let mut plan = Plan::default();
+    plan.parallel.extend(doctests.map(|line| ("the doctests".to_owned(), workspace.command(line))));
     for binary in binaries {
-        let mut command = workspace.program(&binary.executable);
-        command.current_dir(&binary.package).args(args.include_ignored.then_some("--include-ignored"));
-        // A line for each of several thousand tests would bury the summary.
-        command.args((args.filters.is_empty() && !args.no_capture).then_some("--quiet"));
-        command.args(args.no_capture.then_some("--nocapture")).args(&args.filters);
-        set_threads(skip(&mut command, slow), "RUST_TEST_THREADS");
-        commands.push((binary.root.clone(), command));
+        let mut names = args.selected(binary, tags);
+        // The quick tests meet their timeouts side by side. One at a time, they would outlast the rest of the run.
+        let serial = (!args.skips_slow_tests()).then_some((Tag::Serial, &mut plan.serial));
+        for (tag, queue) in [(Tag::Exclusive, &mut plan.exclusive)].into_iter().chain(serial) {
+            let tagged = Vec::from_iter(names.extract_if(.., |name| tags.has(tag, &binary.root, name)));
+            if let Some(mut command) = libtest_command(workspace, binary, &tagged, args) {
+                command.arg("--test-threads=1");
+                queue.push((format!("{}, one test at a time", binary.root), command));
+            }
+        }
+        let command = libtest_command(workspace, binary, &names, args);
+        plan.parallel.extend(command.map(|command| (binary.root.clone(), command)));
+    }
+    if args.no_capture {
+        // Only a single lane prints its output at once.
+        plan.parallel.append(&mut plan.serial);
     }
     // One binary leaves half of the CPU time unused, but the slow tests' ensembles need that time to meet their timeouts.
-    let lanes = if slow.is_empty() || args.no_capture { 1 } else { 2 };
-    let (summary, has_passed) = libtest::run(commands, lanes)?;
+    let lanes = if args.skips_slow_tests() && !args.no_capture { 2 } else { 1 };
+    let (summary, has_passed) = libtest::run(plan, lanes)?;
     eprintln!("{summary}");
     ensure!(has_passed, "the tests failed; rerun one with `cargo xtask test --no-capture NAME`");
     ensure!(summary.has_run_a_test(), NO_MATCH);
     Ok(())
 }
 
-/// Returns nextest's option that leaves out the tests `names`. It ignores `--exact --skip` unless there is also a filter.
-fn nextest_exclusion(names: &[&str]) -> Option<String> {
-    (!names.is_empty()).then(|| format!("--filterset=not test(/^({})$/)", names.join("|")))
-}
-
-/// Adds libtest's options that leave out the tests `names`.
-fn skip<'a>(command: &'a mut Command, names: &[&str]) -> &'a mut Command {
-    command.args(names.first().map(|_| "--exact")).args(names.iter().flat_map(|name| ["--skip", name]))
+/// Returns the command that runs the tests `names` of `binary`, unless there are none.
+fn libtest_command(workspace: &Workspace, binary: &Binary, names: &[&str], args: &Args) -> Option<Command> {
+    if names.is_empty() {
+        return None;
+    }
+    let mut command = workspace.program(&binary.executable);
+    command.current_dir(&binary.package).args(args.include_ignored.then_some("--include-ignored"));
+    // A line for each of several thousand tests would bury the summary.
+    command.args((args.filters.is_empty() && !args.no_capture).then_some("--quiet"));
+    command.args(args.no_capture.then_some("--nocapture")).arg("--exact").args(names);
+    set_threads(&mut command, "RUST_TEST_THREADS");
+    Some(command)
 }
 
 fn set_threads(command: &mut Command, variable: &str) {
@@ -170,27 +199,41 @@ mod tests {
     use crate::Task;
 
     #[test]
-    #[ignore = "needs cargo-nextest"]
-    fn nextest_leaves_out_exactly_the_named_tests() {
-        let this = "test::tests::nextest_leaves_out_exactly_the_named_tests";
-        let is_listed = |names: &[&str]| {
+    #[ignore = "needs nextest, and builds all tests"]
+    fn tags_select_the_same_tests_with_and_without_nextest() {
+        let workspace = Workspace::open().unwrap();
+        let tags = Tags::read(&workspace).unwrap();
+        let binaries = inventory::build(&workspace, "--locked --tests").unwrap();
+        for tag in [Tag::Slow, Tag::Serial, Tag::Exclusive] {
             let mut list =
-                Workspace::open().unwrap().command("cargo nextest list --locked -p xtask --run-ignored=all");
-            let output = list.args(nextest_exclusion(names)).output().unwrap();
+                workspace.command("cargo nextest list --locked --tests --run-ignored=all -T oneline -E");
+            let output = list.arg(nextest::filter(&tags, tag)).output().unwrap();
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-            String::from_utf8_lossy(&output.stdout).contains(this)
-        };
-        assert!(is_listed(&["test::tests::nextest"]) && !is_listed(&["other", this]));
+            let listing = String::from_utf8(output.stdout).unwrap();
+            let mut with = Vec::from_iter(listing.lines().filter_map(|line| line.rsplit(' ').next()));
+            let mut without = Vec::new();
+            for binary in &binaries {
+                without.extend(binary.names().filter(|name| tags.has(tag, &binary.root, name)));
+            }
+            with.sort_unstable();
+            without.sort_unstable();
+            assert_eq!(with, without, "{tag:?}");
+        }
     }
 
     #[test]
-    fn outdated_list_of_slow_tests_also_fails_a_run_of_all_tests() {
-        let root = "crates/zabra/tests/it/main.rs".into();
-        let binaries = [Binary { root, tests: vec!["renamed".into()], ..Binary::default() }];
-        for (line, fails) in [("xtask test", true), ("xtask test --all", true), ("xtask test renamed", false)]
-        {
-            let Task::Test(args) = Task::parse_from(line.split(' ')) else { unreachable!() };
-            assert_eq!(args.skipped(&binaries).is_err(), fails, "{line}");
+    fn only_a_plain_run_skips_the_slow_tests() {
+        for (options, skips) in [
+            ("", true),
+            ("--product zabra", true),
+            ("--all", false),
+            ("--include-ignored", false),
+            ("-p zabra", false),
+            ("name", false),
+        ] {
+            let line = ["xtask", "test"].into_iter().chain(options.split_whitespace());
+            let Task::Test(args) = Task::parse_from(line) else { unreachable!() };
+            assert_eq!(args.skips_slow_tests(), skips, "{options}");
         }
     }
 }

@@ -1,9 +1,15 @@
 //! Templates that several areas share.
 
 use crate::long::piece::{Build, Piece, Prerequisite};
+use crate::tags::{Suite, nextest};
 
 /// Without `--no-tests`, a variable in the environment could let a filter pass that matches no test.
 pub(super) const NEXTEST: &str = "cargo nextest run --locked --no-tests=fail";
+
+/// Returns the command that runs the tests with the tag `suite=`. `options` are nextest's.
+pub(super) fn suite(suite: Suite, options: &str) -> String {
+    format!("{NEXTEST} {options} {}", nextest::suite_option(suite))
+}
 
 /// A piece that tests the debug builds of both products.
 pub(super) fn debug_products() -> Piece {

@@ -1,32 +1,9 @@
 //! The pieces that test Corral. Its rig installs QEMU, libvirt and Ceph itself.
 
-use super::common::NEXTEST;
+use super::common::suite;
 use crate::long::piece::{Build, Piece, Prerequisite};
 use crate::long::release::PREVIOUS;
-
-/// The nextest filter for the tests that need the `corral` binary of the previous release.
-const UPGRADES: &str = "package(corral)&test(/^(secrets::)?upgrade::/)";
-/// The nextest filter for the tests of networks, storage and clusters with `cs`, Libcloud and Ansible, and of
-/// monitoring with Prometheus.
-const CLOUDSTACK_CLIENTS: &str = "package(corral)&test(/^((network|storage)_clients|topology|monitoring)::/)";
-/// The nextest filter for the tests of the driver against a real Ceph cluster.
-const CEPH: &str = "package(corral-agent)&test(/^storage::backends::ceph::tests::/)";
-/// The nextest filter for the tests of captures against a real libvirt.
-const LIBVIRT: &str = "package(corral-agent)&test(/^storage::backups::capture::tests::guests::/)";
-/// The nextest filter for the tests that shift the clock of a process.
-const CLOCKS: &str = "package(corral)&test(/^clocks::/)";
-/// The nextest filter for the deployments during which Corral's processes are killed.
-const KILLS: &str = "package(corral)&test(/^retries::/)";
-/// The nextest filter for the changes of the voters.
-const VOTERS: &str = "package(corral)&test(/^voters::/)";
-/// The part of [`VOTERS`] that restores backups, and runs commands without a quorum.
-const EMERGENCIES: &str = "test(/^voters::(backups|no_quorum)::/)";
-/// The nextest filter for the agent's tests of backup repositories.
-const REPOSITORIES: &str = "package(corral-agent)&test(/^storage::backups::repository::tests::/)";
-
-/// The tests that this area runs, and that the `external` area therefore leaves out.
-pub(super) const TEST_FILTERS: [&str; 7] =
-    [UPGRADES, CLOUDSTACK_CLIENTS, CEPH, LIBVIRT, KILLS, VOTERS, REPOSITORIES];
+use crate::tags::Suite;
 
 /// The name of a piece, a module of `corral/testing/run`, and the scenarios that the piece runs from that module.
 type Group = (&'static str, &'static str, &'static str);
@@ -249,34 +226,33 @@ pub(super) fn pieces() -> Vec<Piece> {
 }
 
 fn tests() -> Vec<Piece> {
-    let nextest = |filter: &str| format!("{NEXTEST} --run-ignored=all -E {filter}");
+    let nextest = |name| suite(name, "--run-ignored=all");
     let template = Piece::template().build(Build::Debug).nextest("");
-    let upgrade = template.run(format!("corral/upgrade/{}", PREVIOUS.commit), nextest(UPGRADES));
+    let upgrade = template.run(format!("corral/upgrade/{}", PREVIOUS.commit), nextest(Suite::Upgrade));
     let clients = template
-        .run("corral/clients", nextest(CLOUDSTACK_CLIENTS))
+        .run("corral/clients", nextest(Suite::Clients))
         .cloudstack_clients()
         .programs(&["prometheus"]);
     let ceph = Piece::template()
-        .run("corral/ceph", nextest(CEPH))
+        .run("corral/ceph", nextest(Suite::Ceph))
         .root()
         .prepare("corral/testing/ceph-rig install")
         .nextest("");
     let libvirt = Piece::template()
-        .run("corral/libvirt", nextest(LIBVIRT))
+        .run("corral/libvirt", nextest(Suite::Libvirt))
         .root()
         .prepare(format!("{RIG} --install vms.guest.hello"))
         .nextest("");
     // By default, these tests try a tenth or a twentieth of their combinations of a job, a step and a fault, and list
     // a fifth of the backups.
-    let sweeps =
-        format!("env ZABRA_TEST_ROUNDS=20 {NEXTEST} survive_a_fault_at_any_step several_pages_of_backups");
+    let sweeps = format!("env ZABRA_TEST_ROUNDS=20 {}", nextest(Suite::Sweeps));
     [
         vec![Piece::template().run("corral/planner", sweeps).nextest("")],
-        vec![with_previous_release(upgrade), template.run("corral/retries", nextest(KILLS))],
+        vec![with_previous_release(upgrade), template.run("corral/retries", nextest(Suite::Retries))],
         vec![
-            template.run("corral/voters", nextest(&format!("{VOTERS}&!{EMERGENCIES}"))),
-            template.run("corral/emergencies", nextest(&format!("{VOTERS}&{EMERGENCIES}"))),
-            template.run("corral/clocks", nextest(CLOCKS)).programs(&["faketime"]),
+            template.run("corral/voters", nextest(Suite::Voters)),
+            template.run("corral/emergencies", nextest(Suite::Emergencies)),
+            template.run("corral/clocks", nextest(Suite::Clocks)).programs(&["faketime"]),
             libvirt,
         ],
         clients.partitions("count", 2),
@@ -431,10 +407,7 @@ fn restic() -> Vec<Piece> {
     for version in RESTIC_VERSIONS {
         let wrapper = format!("corral/testing/with-restic {version}");
         let tests = Piece::template()
-            .run(
-                format!("corral/restic/{version}/tasks"),
-                format!("{NEXTEST} --run-ignored=only -E {REPOSITORIES}"),
-            )
+            .run(format!("corral/restic/{version}/tasks"), suite(Suite::Restic, "--run-ignored=only"))
             .root()
             .programs(&["jq", "minio", "mkfs.btrfs", "openssl", "qemu-img"])
             .nextest("");

@@ -1,10 +1,10 @@
 //! The pieces that cover both products, the tools or the packages.
 
-use super::common::{NEXTEST, debug_products};
-use super::corral;
+use super::common::{NEXTEST, debug_products, suite};
 use crate::long::piece::{Build, Piece, Prerequisite};
 use crate::long::{record, release};
 use crate::product::ARM64;
+use crate::tags::Suite;
 use crate::workspace::Workspace;
 
 /// The files `testing/console/NAME.test.mjs`.
@@ -16,9 +16,8 @@ pub(super) fn pieces(workspace: &Workspace) -> Vec<Piece> {
 }
 
 fn external() -> Vec<Piece> {
-    let filter = format!("!({}|{})", corral::TEST_FILTERS.join("|"), super::zabra::MEMORY_LIMIT_TESTS);
     debug_products()
-        .run("external", format!("{NEXTEST} --run-ignored=only -E {filter}"))
+        .run("external", suite(Suite::External, "--run-ignored=only"))
         .root()
         .zookeeper_clients()
         .prepare("testing/interop/install 3.4.14 3.5.10")

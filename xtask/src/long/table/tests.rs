@@ -4,13 +4,14 @@ mod ignored;
 
 use std::fs;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 
 use super::{corral, pieces, project, release_set, zabra};
 use crate::Task;
 use crate::long::piece::{TIMEOUT, is_within};
 use crate::long::record::{self, Record};
 use crate::long::{release, select};
+use crate::tags::{Suite, nextest};
 use crate::workspace::Workspace;
 
 fn workspace() -> Workspace {
@@ -157,6 +158,15 @@ fn drills_of_both_products_get_fresh_seeds() {
 fn nextest_fails_if_no_test_matches() {
     for piece in pieces(&workspace()).iter().filter(|piece| piece.command.contains("nextest")) {
         assert!(piece.command.contains(" --no-tests=fail "), "{}", piece.name);
+    }
+}
+
+#[test]
+fn table_has_every_suite_that_the_gate_does_not_run() {
+    let table = pieces(&workspace());
+    for &suite in Suite::value_variants().iter().filter(|suite| **suite != Suite::Security) {
+        let is_run = table.iter().any(|piece| piece.command.contains(&nextest::suite_option(suite)));
+        assert!(is_run, "no piece runs the suite {suite:?}; add one to the table");
     }
 }
 

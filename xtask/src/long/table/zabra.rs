@@ -1,13 +1,11 @@
 //! The pieces that test Zabra.
 
-use super::common::{NEXTEST, debug_products, release_zabra};
+use super::common::{debug_products, release_zabra, suite};
 use crate::long::piece::{Build, Piece, Prerequisite};
 use crate::long::release;
+use crate::tags::Suite;
 
 const PREVIOUS: &str = release::PREVIOUS.commit;
-
-/// The tests that run members in memory cgroups. The `external` area leaves them out.
-pub(super) const MEMORY_LIMIT_TESTS: &str = "test(/^members::memory_limit::/)";
 
 const CGROUP_V2_PARTS: usize = 4;
 
@@ -212,7 +210,7 @@ fn chaos() -> Vec<Piece> {
 }
 
 fn memory_limit() -> Vec<Piece> {
-    let command = format!("{NEXTEST} --run-ignored=only --no-capture -E {MEMORY_LIMIT_TESTS}");
+    let command = suite(Suite::MemoryLimit, "--run-ignored=only --no-capture");
     let template = release_zabra().root().programs(&["fsfreeze", "losetup", "mkfs.ext4", "mount"]);
     let on_this_machine = template.run("chaos/memory-limit", command).nextest("");
     // A machine with cgroup v1 boots a guest, and may have to emulate it.
