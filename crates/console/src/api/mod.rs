@@ -5,6 +5,7 @@ mod actions;
 mod body;
 mod budget;
 mod change;
+mod declared;
 mod links;
 #[cfg(test)]
 mod openapi;
@@ -37,6 +38,7 @@ use crate::access::{self, Caller, Grant, Need};
 use crate::response::{ApiError, download, json, shorten};
 use body::RequestBody;
 pub(crate) use budget::Budget;
+use declared::{OPENAPI, Operation};
 
 /// Maximum number of query parameters. No route has more than a few.
 const PARAMETERS_MAX: usize = 64;
@@ -53,9 +55,6 @@ const SESSION_COST: usize = MIB;
 
 /// The route whose response is a file.
 const BACKUP: &str = "/api/v1/backup";
-
-/// The OpenAPI document, which a test keeps up to date.
-static OPENAPI: &[u8] = include_bytes!("../../openapi.json");
 
 /// An API route.
 struct Route {
@@ -89,6 +88,7 @@ type AsyncHandler = for<'a> fn(&'a Console, &'a ApiRequest) -> HandlerFuture<'a>
 /// An API request whose caller has passed access control.
 #[derive(Debug)]
 struct ApiRequest {
+    operation: Operation,
     caller: Caller,
     grant: Grant,
     /// Whether the caller sent a token instead of a password.
@@ -267,12 +267,14 @@ async fn dispatch(console: Arc<Console>, peer: &Peer, request: Request) -> ApiRe
         .await
         .inspect_err(|_| audit_refusal(&console.inspector, route, &head, peer))?;
     let parameters = parameters(head.uri.query().unwrap_or_default())?;
+    let operation = Operation { method: &route.method, path: route.path };
+    operation.check_parameters(&parameters)?;
     let budget = &console.budget;
     let body = match head.method {
         Method::POST | Method::PUT => body::read(body, &budget.bodies).await?,
         _ => RequestBody::default(),
     };
-    let call = ApiRequest { caller, grant, has_token, parameters, body };
+    let call = ApiRequest { operation, caller, grant, has_token, parameters, body };
     // Mark the connection as busy only after the body has arrived, so that a stalled upload still triggers
     // the idle timeout.
     let _working = peer.working();
@@ -456,8 +458,9 @@ impl ApiRequest {
 
     /// Deserializes the JSON request body.
     fn body<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
-        serde_json::from_slice(&self.body.bytes)
-            .map_err(|error| ApiError::bad_request(format!("Invalid request body: {error}.")))
+        let invalid = |error| ApiError::bad_request(format!("Invalid request body: {error}."));
+        self.operation.check_fields(&serde_json::from_slice(&self.body.bytes).map_err(invalid)?)?;
+        serde_json::from_slice(&self.body.bytes).map_err(invalid)
     }
 }
 

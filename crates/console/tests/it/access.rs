@@ -35,6 +35,24 @@ fn console_data_needs_admin_login_when_client_certificates_are_required() {
 }
 
 #[test]
+fn change_with_an_unknown_parameter_or_field_is_refused() {
+    let running = TestServer::start_with(|_| {});
+    assert_eq!(running.change("POST", "node", json!({ "path": "/kept", "data": "" })).0, 200);
+    let own = json!([{ "scheme": "auth", "id": "", "perms": "cdrwa" }]);
+    for (method, route, body, unknown) in [
+        ("DELETE", "node?path=/kept&recursive=true&dryRun=true", Value::Null, "dryRun"),
+        ("DELETE", "node?path=/kept&Version=7", Value::Null, "Version"),
+        ("POST", "node", json!({ "path": "/secret", "acls": own }), "acls"),
+        ("POST", "import?dryRun=true", json!({ "nodes": [{ "path": "/secret" }] }), "dryRun"),
+    ] {
+        let (status, refusal) = running.change(method, route, body);
+        assert!(status == 400 && refusal["error"].as_str().unwrap().contains(unknown), "{route}: {refusal}");
+    }
+    assert_eq!(running.get("node?path=/kept&unknown=1")["data"], "");
+    assert_eq!(running.request("GET", "/api/v1/node?path=/secret", &[], &Value::Null).0, 404);
+}
+
+#[test]
 fn web_console_can_be_read_without_logging_in_when_client_certificates_are_optional() {
     TestServer::start_with(|config| tls_only(config, ClientAuth::Want)).get("node");
     let with_plain_port = TestServer::start_with(|config| {
