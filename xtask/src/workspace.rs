@@ -111,7 +111,7 @@ impl Workspace {
         // between `cargo xtask` and plain `cargo`.
         for (name, _) in env::vars_os() {
             let text = name.to_string_lossy();
-            if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") || text == "OUT_DIR" {
                 command.env_remove(name);
             }
         }
