@@ -384,5 +384,9 @@ fn performance() -> Vec<Piece> {
 
 fn python() -> Vec<Piece> {
     let piece = Piece::template().run("python", "bindings/python/test").programs(&["python3", "kinit"]);
-    vec![piece.prepare("cargo build --locked --manifest-path bindings/python/Cargo.toml --target-dir target")]
+    // As with maturin, the module must not link to libpython, which not every Python has.
+    vec![piece.prepare(
+        "env PYO3_BUILD_EXTENSION_MODULE=1 \
+         cargo build --locked --manifest-path bindings/python/Cargo.toml --target-dir target",
+    )]
 }
