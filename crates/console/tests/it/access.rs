@@ -53,6 +53,17 @@ fn change_with_an_unknown_parameter_or_field_is_refused() {
 }
 
 #[test]
+fn page_of_an_export_can_be_imported_unchanged() {
+    let running = TestServer::start_with(|_| {});
+    assert_eq!(running.change("POST", "node", json!({ "path": "/a", "data": "kept" })).0, 200);
+    let page = running.get("export?path=/a");
+    assert_eq!(running.change("DELETE", "node?path=/a", Value::Null).0, 200);
+    let (status, counts) = running.change("POST", "import", page);
+    assert_eq!(status, 200, "{counts}");
+    assert_eq!(running.get("node?path=/a")["data"], "kept");
+}
+
+#[test]
 fn web_console_can_be_read_without_logging_in_when_client_certificates_are_optional() {
     TestServer::start_with(|config| tls_only(config, ClientAuth::Want)).get("node");
     let with_plain_port = TestServer::start_with(|config| {
